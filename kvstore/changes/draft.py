@@ -1,11 +1,11 @@
 """A source's plan, with what the engine needs to check and commit it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from kvstore import types as t
 from kvstore.changes.plan import Plan
-from kvstore.documents.planning.changes import PlannedChange, batch_of
+from kvstore.documents.planning.changes import batch_of
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import KvError
 
@@ -35,8 +35,9 @@ class Draft(NamedTuple):
     restored_revision: int = 0
     objection: KvError | None = None
 
-    def batch(self, changes: Sequence[PlannedChange]) -> t.BatchRequest:
-        """Return the transaction that makes some changes, unless the keys have changed."""
+    def batch(self) -> t.BatchRequest:
+        """Return the transaction that makes all changes, unless the keys have changed."""
+        changes = self.plan.changes
         batch = batch_of(changes, self.guards or [change.condition() for change in changes])
         if self.leases is not None:
             for put in filter(None, (each.request_put for each in batch.success)):

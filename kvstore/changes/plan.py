@@ -121,6 +121,8 @@ class Plan(NamedTuple):
 
     def accounting_for(self, activity: PrefixActivity) -> Plan:
         """Return the plan with the rollouts of its prefix, and warnings about them."""
+        if not (activity.rollouts or activity.rejecting):
+            return self
         aborted = [each for each in activity.rollouts if self._aborts(each)]
         others = [each for each in activity.rollouts if each not in aborted]
         warnings = {

@@ -66,8 +66,9 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
         draft = await _with_marks(host, request, draft)
         _describe(draft, request, response)
         response.notices[:0] = undone
-        batches = await _check(host, request, draft, response)
-        if not batches or await _commit(host, request, draft, batches, response):
+        whole = draft.batch()
+        batches = await _check(host, request, draft, whole, response)
+        if not batches or await _commit(host, request, draft, whole, batches, response):
             return
         if not host.has_time():
             break
@@ -118,6 +119,8 @@ async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Dra
     """Add the mark of each known layer that the plan empties. Moving a folder retires it."""
     plan = draft.plan
     if request.copy is not None and request.copy.is_folder:
+        return draft
+    if all(each.value is not None for each in plan.changes):
         return draft
     layers = await emptied_layers(host, KeyChanges.of_plan(plan.changes))
     if request.for_rollout or request.rollout is not None:
@@ -187,7 +190,11 @@ def _mask_exposed(
 
 
 async def _check(
-    host: Host, request: t.ChangeRequest, draft: Draft, response: t.ChangeResponse
+    host: Host,
+    request: t.ChangeRequest,
+    draft: Draft,
+    whole: t.BatchRequest,
+    response: t.ChangeResponse,
 ) -> list[Sequence[PlannedChange]]:
     """Add the notices, reject a harmful plan, and return the transactions that it needs."""
     plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
@@ -224,7 +231,7 @@ async def _check(
             "allow it with 'kvstore role grant-permission'"
         )
         raise error
-    batches = [plan.changes] if is_rollout else await _transactions(host, request, draft)
+    batches = [plan.changes] if is_rollout else await _transactions(host, request, draft, whole)
     response.transactions = len(batches)
     warnings = map(escape_text, await check_schemas(host, draft))
     response.notices += [t.Notice.warning(NoticeKind.REQUIRED_KEY, each) for each in warnings]
@@ -252,10 +259,10 @@ def _check_rollouts(request: t.ChangeRequest, plan: Plan) -> None:
 
 
 async def _transactions(
-    host: Host, request: t.ChangeRequest, draft: Draft
+    host: Host, request: t.ChangeRequest, draft: Draft, whole: t.BatchRequest
 ) -> list[Sequence[PlannedChange]]:
     changes = draft.plan.changes
-    error = await host.size_error(draft.batch(changes))
+    error = await host.size_error(whole)
     if error is None:
         return [changes]
     if request.revert is not None and request.revert.undo:
@@ -292,6 +299,7 @@ async def _commit(
     host: Host,
     request: t.ChangeRequest,
     draft: Draft,
+    whole: t.BatchRequest,
     batches: list[Sequence[PlannedChange]],
     response: t.ChangeResponse,
 ) -> bool:
@@ -309,7 +317,7 @@ async def _commit(
     elif len(batches) > 1:
         response.revision = await writer.write_all(host, batches)
     else:
-        written = await send_batch(host.send, draft.batch(plan.changes))
+        written = await send_batch(host.send, whole)
         if not written.succeeded:
             return False
         assert written.header is not None, "response has no header"

@@ -32,6 +32,9 @@ class Policies:
 
     Args:
         also_masking: The policies of the values' source, such as a backup. Its secrets stay masked.
+
+    Attributes:
+        has_secrets: Whether any of the policies masks values.
     """
 
     def __init__(
@@ -41,6 +44,9 @@ class Policies:
         self._by_prefix = {policy.prefix: policy for policy in policies}
         self._rules = rules_by_prefix(self._by_prefix.values())
         self._lengths = sorted(set(map(len, self._by_prefix)), reverse=True)
+        self.has_secrets: bool = any(policy.secret for policy in self._by_prefix.values()) or (
+            also_masking is not None and also_masking.has_secrets
+        )
 
     def __iter__(self) -> Iterator[Policy]:
         return iter(self._by_prefix.values())
@@ -62,13 +68,6 @@ class Policies:
         """Fetch the policies for some keys."""
         return await cls.read(send, common_prefix(keys))
 
-    @property
-    def has_secrets(self) -> bool:
-        """Whether any of the policies masks values."""
-        if self._source is not None and self._source.has_secrets:
-            return True
-        return any(policy.secret for policy in self._by_prefix.values())
-
     def match(self, key: bytes) -> Policy:
         """Return the policy with the longest matching prefix, or else one without rules."""
         if not key.startswith(SYSTEM_PREFIX):
@@ -88,6 +87,8 @@ class Policies:
 
     def is_secret(self, key: bytes) -> bool:
         """Check whether a policy masks the value of a key, or of a rollout candidate."""
+        if not self.has_secrets:
+            return False
         if self._source is not None and self._source.is_secret(key):
             return True
         return self.rules(real_key(key)).secret
@@ -144,6 +145,6 @@ class Policies:
 
     def check_direct(self, keys: Iterable[bytes], advice: str = "") -> None:
         """Raise the error that the server would return for writing keys without a rollout."""
-        for key in () if is_emergency() or not self._by_prefix else keys:
+        for key in () if not self._by_prefix or is_emergency() else keys:
             if (policy := self.rollout_policy(key)) is not None:
                 raise rollout_required(policy, advice)

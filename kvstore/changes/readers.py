@@ -8,8 +8,9 @@ from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.errors import conflict, how_to_force, is_too_large
 from kvstore.changes.host import Host
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import NoticeKind
+from kvstore.types import NoticeKind, calls
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
@@ -46,11 +47,12 @@ async def _effects(
         document=writes.document,
     )
     try:
-        response = await reader.read_extension(request, t.PolicyValidateResponse)
+        response = await host.send(calls.POLICY_VALIDATE, request, idempotent=True)
     except KvError as error:
-        if not is_too_large(error) or await known_readers(reader, request.common_prefix):
-            raise
-        return
+        is_unread = is_too_large(error) and not await known_readers(reader, request.common_prefix)
+        if is_unknown_call(error) or is_unread:
+            return
+        raise
     on_result(response)
     for text in response.mistyped:
         yield t.Notice.warning(NoticeKind.WRONG_TYPE, escape_text(text))

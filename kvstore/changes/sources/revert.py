@@ -71,10 +71,19 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
     assert state.header is not None, "response has no header"
     policies = await Policies.read(host.send, prefix)
     kept = {each.key for each in changes if _is_present_secret(each, prefix, policies)}
-    changes = [each for each in changes if each.subject not in kept]
-    notices += kept_notices(sorted(kept), policies)
-    plan = Plan(prefix, state.header.revision, changes, (), False, notices, policies)
-    plan = plan._replace(kept_secrets=sorted(kept))
+    if kept:
+        changes = [each for each in changes if each.subject not in kept]
+        notices += kept_notices(sorted(kept), policies)
+    plan = Plan(
+        prefix,
+        state.header.revision,
+        changes,
+        (),
+        False,
+        notices,
+        policies,
+        kept_secrets=sorted(kept),
+    )
     return Draft(
         plan.accounting_for(activity),
         checks_whole=not request.force,
@@ -84,10 +93,9 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
 
 def _is_present_secret(change: PlannedChange, prefix: bytes, policies: Policies) -> bool:
     """Check whether a change would undo a rotation, or delete a secret that was stored since."""
-    if change.before is None or change.is_marker:
+    if change.before is None or not is_own_secret(policies, prefix, change.key) or change.is_marker:
         return False
-    is_real = not is_placeholder(change.before.value, Hint.decode(change.old_hint).kind)
-    return is_real and is_own_secret(policies, prefix, change.key)
+    return not is_placeholder(change.before.value, Hint.decode(change.old_hint).kind)
 
 
 def _only_key(name: bytes, keys: list[t.PastKey]) -> list[t.PastKey]:

@@ -42,7 +42,7 @@ class KeptSecrets(NamedTuple):
 
 def is_own_secret(policies: KeyPolicies, prefix: bytes, key: bytes) -> bool:
     """Check whether a key has a secret policy on a longer prefix than the one that is written."""
-    return len(policies.secret_prefix(key) or b"") > len(prefix)
+    return policies.has_secrets and len(policies.secret_prefix(key) or b"") > len(prefix)
 
 
 def kept_notices(secrets: Sequence[bytes], policies: KeyPolicies) -> list[Notice]:

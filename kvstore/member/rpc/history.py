@@ -214,8 +214,8 @@ def _state_page(
             if request.for_revert and is_unknown(store, key, revision) and is_kept(key):
                 continue
             past = value_at(store, key, revision)
-            current = value_at(store, key, max(now, store.oldest_revision))
-            current = current if request.changes else None
+            newest = max(now, store.oldest_revision)
+            current = value_at(store, key, newest) if request.changes else None
             hint = "" if past is None else store.hints.of(past.record)
             if past is not None and request.for_revert:
                 if (reverting := reverting_hint(store, past.record, revision)) is not None:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
-from kvstore.changes import engine
+from kvstore.changes import engine, planned  # noqa: F401 - a quick step must not import it
 from kvstore.changes.errors import contended
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing
@@ -121,7 +121,7 @@ class DocumentEditor:
             past = request.revert
             if is_parsed or (past and (past.revision or past.time)):
                 await host.prefetch(prefix, past)
-            return await drive(self._workers, caller.address, work)
+            return await drive(self._workers, caller.address, work, lambda: host.is_quick)
 
     @asynccontextmanager
     async def _exclusive(self, prefix: bytes) -> AsyncIterator[None]:

@@ -6,7 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import astuple, replace
 
 from kvstore import types as t
 from kvstore.changes.consequences import KeyChanges
@@ -21,7 +22,7 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
 from kvstore.member.rpc.readers.instances import InstanceReaders
-from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS
+from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
@@ -38,7 +39,14 @@ READERS_SECONDS_MAX: Final = 4.0
 REJECTIONS_SECONDS_MAX: Final = 2.0
 """The same for the list of instances that reject their values. Clients wait for ten seconds."""
 
+QUICK_ITEMS_MAX: Final = 16
+QUICK_BYTES_MAX: Final = 16 * 1024
+"""The limits of the responses with which a revert is still planned on the event loop."""
+
+_QUICK_CALLS: Final = ("batch", "config_readers", "policy_list", "policy_validate")
 _ISSUERS: Final = b"gateway/issuers/"
+_PARSED: Final = [b"gateway/", b"services/"]
+"""The prefixes whose values the checks parse."""
 
 
 class MemberParts(NamedTuple):
@@ -56,6 +64,10 @@ class MemberHost:
     Args:
         rpc: The service through which it makes calls.
         is_revert: Whether the request reads past keys, which a document's limits do not bound.
+
+    Attributes:
+        is_quick: Whether the engine's next step takes only microseconds. That holds for a revert
+            of a few small values that nothing parses, until a call returns a long list.
     """
 
     may_split = False
@@ -78,6 +90,7 @@ class MemberHost:
         self._writable = write_coverage(backend.machine.auth, identity)
         self._deadline = backend.deadline(caller)
         self._prefetched: list[tuple[t.Record, Any]] = []
+        self.is_quick = False
         self.has_message = bool(caller.message)
         self.is_emergency = caller.emergency
 
@@ -91,11 +104,22 @@ class MemberHost:
             state = revert_read(prefix, revert)
         status, policies = t.RolloutStatusRequest(prefix), t.PolicyListRequest(prefix)
         with suppress(KvError):
-            self._prefetched.append((status, await self._call("rollout_status", status)))
+            activity = await self._call("rollout_status", status)
+            self._prefetched.append((status, activity))
             page = await self._call("prefix_state", replace(state, serializable=True))
             self._prefetched.append((state, page))
-            listed = await self._call("policy_list", replace(policies, serializable=True))
+            listed = t.PolicyListResponse()
+            if self._backend.machine.policies:
+                listed = await self._call("policy_list", replace(policies, serializable=True))
             self._prefetched.append((policies, listed))
+            self.is_quick = (
+                revert is not None
+                and not (overlaps(prefix, _PARSED) or activity.rollouts or activity.instances)
+                and _is_short(listed)
+                and _is_short(page)
+                and not page.next_key
+                and len(msgspec.msgpack.encode(page)) <= QUICK_BYTES_MAX
+            )
 
     async def send[RequestT: t.Record, ResponseT: t.Record](
         self,
@@ -112,7 +136,14 @@ class MemberHost:
         else:
             # Any other call may take a while, or be a write.
             self._prefetched.clear()
-            response = await on_loop(partial(self._call, row.method, request))
+            response = await on_loop(partial(self._forward, row.method, request))
+        return response
+
+    async def _forward(self, method: str, request: t.Record) -> Any:
+        """Make a call for the engine. No step is quick after an error, or another read of keys."""
+        was_quick, self.is_quick = self.is_quick, False
+        response = await self._call(method, request)
+        self.is_quick = was_quick and method in _QUICK_CALLS and _is_short(response)
         return response
 
     async def _call(self, method: str, request: t.Record) -> Any:
@@ -131,7 +162,8 @@ class MemberHost:
     async def _status(self, prefix: bytes, call: Callable[[], Awaitable[Any]]) -> Any:
         """List the instances only if a plan needs them, since a large fleet takes seconds."""
         access = self._parts.access
-        if await access.rollouts(ROLLOUTS, [prefix]):
+        may_have_any = access.store.known_keys(ROLLOUTS, True, prefix_end(ROLLOUTS), 1)
+        if may_have_any and await access.rollouts(ROLLOUTS, [prefix]):
             return await call()
         if access.store.count_keys(REPORTS, prefix_end(REPORTS)):
             # A repair must not wait for the warning that instances reject the stored values.
@@ -184,6 +216,7 @@ class MemberHost:
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return the layers that instances read as files, if they overlap a prefix."""
         lists = await on_loop(partial(self._parts.instances.file_layers, prefix))
+        self.is_quick &= len(lists) <= QUICK_ITEMS_MAX
         return tuple(sorted({layer for layers in lists for layer in layers}))
 
     async def has_merged_tag(self, prefix: bytes, tags: Sequence[str]) -> bool:
@@ -224,3 +257,8 @@ class MemberHost:
 
     def progress(self, done: int, total: int) -> None:
         """Do nothing, since a member writes one transaction."""
+
+
+def _is_short(response: t.Record) -> bool:
+    lists = [each for each in astuple(response) if isinstance(each, list)]
+    return sum(map(len, lists)) <= QUICK_ITEMS_MAX

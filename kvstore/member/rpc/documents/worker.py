@@ -2,7 +2,8 @@
 
 ``compute`` runs a function there. ``drive`` runs a coroutine of ``kvstore/changes``: its steps on
 the thread, and the calls between them on the event loop. The thread thus never waits for a call,
-and serves other clients in the meantime.
+and serves other clients in the meantime. A step that is known to take microseconds stays on the
+loop, because the trip to the thread would cost more than the step.
 """
 
 import sys
@@ -54,21 +55,29 @@ async def compute[T](workers: Workers, client: Hashable, work: Callable[[], T]) 
 
 
 async def drive[T](
-    workers: Workers, client: Hashable, work: Callable[[], Coroutine[Any, Any, T]]
+    workers: Workers,
+    client: Hashable,
+    work: Callable[[], Coroutine[Any, Any, T]],
+    is_quick: Callable[[], bool] = lambda: False,
 ) -> T:
     """Run a coroutine in a client's queue. It may await only ``on_loop``.
+
+    ``is_quick`` is asked before each step. Such a step must not parse or import anything.
 
     Raises:
         KvError: The coroutine failed, as in ``compute``.
     """
     steps = _Steps(work)
     outcome: object = None
-    while call := await compute(workers, client, partial(steps.resume, outcome)):
+    while True:
+        step = partial(steps.resume, outcome)
+        call = step() if is_quick() else await compute(workers, client, step)
+        if call is None:
+            return steps.result
         try:
             outcome = await call()
         except KvError as error:
             outcome = copy_of(error)
-    return steps.result
 
 
 class _Steps[T]:
