@@ -186,6 +186,10 @@ class ClientHost:
     async def read_unauthorized(self, _prefix: bytes, /) -> None:
         """Return None: a client has only the caller's permissions."""
 
+    def adopt_stamp(self, _stamp: object, /) -> bool:
+        """Return False: only a member receives uploads."""
+        return False
+
     def check_read(self, _keys: Sequence[t.PastKey], /) -> None:
         """Accept any number of keys."""
 

@@ -7,6 +7,7 @@ if TYPE_CHECKING:
     from kvstore import types as t
     from kvstore.changes.consequences import KeyChanges
     from kvstore.changes.send import Send
+    from kvstore.documents.planning.baseline import Stamp
     from kvstore.errors import KvError
 
 
@@ -47,6 +48,9 @@ class Host(Protocol):
 
     async def read_unauthorized(self, prefix: bytes, /) -> Mapping[bytes, bytes] | None:
         """Return keys that the caller may not read and must not see, or None if it cannot."""
+
+    def adopt_stamp(self, stamp: Stamp, /) -> bool:
+        """Record a stamp's ID as the commit, if it is of this cluster and the caller names none."""
 
     def check_read(self, keys: Sequence[t.PastKey], /) -> None:
         """Raise a ``KvError`` if a plan reads more keys than the host holds in memory."""

@@ -1,5 +1,8 @@
 """Reads the stored keys that a plan is based on, with their secret values."""
 
+from contextlib import suppress
+from typing import Final
+
 from msgspec.structs import replace
 
 from kvstore import types as t
@@ -12,6 +15,8 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.errors import KvError
 from kvstore.types import calls
 
+LOOKUPS_MAX: Final = 200
+"""The maximum number of added keys per plan whose deletion is looked up, with one request each."""
 _PAGE_KEYS = 1_000
 
 
@@ -43,6 +48,20 @@ async def read_range(send: Send, prefix: bytes, revision: int = 0) -> Listing:
         if not page.more:
             return Listing.of(state)
         request = replace(request, key=page.kvs[-1].key + b"\0", revision=state.revision)
+
+
+async def read_versions(send: Send, key: bytes, after: int = 0) -> list[t.KeyVersion]:
+    """Return the versions of a key that the server still has, oldest first. etcd has none."""
+    request = t.HistoryRequest(key, after, reveal=True)
+    versions: list[t.KeyVersion] = []
+    with suppress(KvError):
+        while True:
+            page = await send(calls.HISTORY, request)
+            versions += page.versions
+            if not page.more or not page.versions:
+                return versions
+            request.after = page.versions[-1].revision
+    return []
 
 
 def version_of(pair: t.KeyValue, hint: str = "") -> t.KeyVersion:

@@ -42,6 +42,11 @@ async def check_tags(host: Host, request: t.ChangeRequest, prefix: bytes, listin
         raise ErrorKind.PRECONDITION_FAILED.detailed("the document exists")
 
 
+def has_read(request: t.ChangeRequest) -> bool:
+    """Check whether a request has a condition that only a reader of the current keys can meet."""
+    return any(tag != "*" for tag in request.if_match)
+
+
 async def _has_tag(host: Host, prefix: bytes, listing: Listing, tags: Sequence[str]) -> bool:
     if "*" in tags:
         return bool(listing.items)

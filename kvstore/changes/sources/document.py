@@ -15,7 +15,8 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.merge import merged, read_base
-from kvstore.changes.tags import check_tags, none_created, state_tag
+from kvstore.changes.sources.stamps import with_stamp_check
+from kvstore.changes.tags import check_tags, has_read, none_created, state_tag
 from kvstore.documents.editing.body import Body, parse_body, source_of
 from kvstore.documents.editing.request import requested_document
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
@@ -87,7 +88,7 @@ async def plan_document(host: Host, request: t.ChangeRequest, source: t.Document
         )
         notices = [*draft.plan.notices, t.Notice.warning(t.NoticeKind.PLAN, warning)]
         draft = draft._replace(plan=draft.plan._replace(notices=notices))
-    return draft
+    return await with_stamp_check(host, request, source, draft)
 
 
 def _parsed(source: t.DocumentSource) -> Body:
@@ -157,7 +158,6 @@ def plan_write(
         result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in named))
     prune = not (write.keep or write.patch)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=prune)
-    has_read = any(tag != "*" for tag in request.if_match) or bool(request.planned)
     objection: KvError | None = None
     conflicts = [each.key for each in plan.notices if each.kind == t.NoticeKind.CONFLICT]
     if conflicts and not request.planned:
@@ -166,7 +166,7 @@ def plan_write(
             f"another client has also changed {some_keys(conflicts)}; list the changes to keep "
             "in 'planned'",
         )
-    elif prune and not (request.prune or has_read):
+    elif prune and not (request.prune or request.planned or has_read(request)):
         objection = _mass_deletion(prefix, body, managed, plan)
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)
@@ -182,8 +182,7 @@ def _removed_names(
     names = [key.removeprefix(prefix) for key in listing.items]
     if request.document.stored:
         # Without a condition, the text may be older than a secret, and never have had its line.
-        has_read = request.merge_base or any(tag != "*" for tag in request.if_match)
-        return names if has_read else []
+        return names if request.merge_base or has_read(request) else []
     if not request.document.patch:
         return []
     nulls = {dotted_key(leaf.name) for leaf in body.leaves if leaf.hint.kind == "null"}

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.types import KeyVersion
 
 STAMP_ID: Final = "export-"
 """Begins the ID of a stamp, which distinguishes it from a commit hash."""
@@ -88,6 +89,10 @@ class Stamp(NamedTuple):
                 prefix = json.loads(match[2]).encode(errors="surrogateescape")
                 return cls(match[1], prefix, int(match[3]), int(match[4], 16))
         return None
+
+    def has_seen(self, version: KeyVersion) -> bool:
+        """Check whether a version was exported, or came from the stamped file."""
+        return version.revision <= self.revision or version.commit == self.id
 
     def comment(self) -> bytes:
         """Return the line that ends the export."""

@@ -6,22 +6,18 @@ emergency fix is kept instead, while the source still has the value that the fix
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 import kvstore.types as t
 from kvstore.changes.plan import Plan
+from kvstore.changes.reads import LOOKUPS_MAX, read_versions
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.baseline import STAMP_ID, SourceHistory
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import DIRTY, SourceKeys
-from kvstore.errors import KvError
-from kvstore.types import calls
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
-LOOKUPS_MAX: Final = 200
-"""The maximum number of added keys per plan whose deletion is looked up, with one request each."""
 _EMERGENCY_MARK: Final = "[emergency] "
 """Members put this before the message of an emergency change."""
 
@@ -77,7 +73,7 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
             *earlier, version = earlier
         elif version is not None and _is_emergency(version):
             earlier = _versions_before(store, change.key, version)
-        if version is not None and _is_seen_in_stamp(version, source):
+        if version is not None and source.stamp and source.stamp.has_seen(version):
             continue
         if version is not None and not force and _is_pending_fix(change, version, earlier, source):
             fixes.append(change.subject)
@@ -113,16 +109,7 @@ def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:
 
 def versions_of(store: Store, key: bytes, after: int = 0) -> list[t.KeyVersion]:
     """Return the versions of a key that the server still has, oldest first. etcd has none."""
-    request = t.HistoryRequest(key, after, reveal=True)
-    versions: list[t.KeyVersion] = []
-    with suppress(KvError):
-        while True:
-            page = run(store.transport.invoke(calls.HISTORY, request))
-            versions += page.versions
-            if not page.more or not page.versions:
-                return versions
-            request.after = page.versions[-1].revision
-    return []
+    return run(read_versions(store.transport.invoke, key, after))
 
 
 def _versions_before(store: Store, key: bytes, version: t.KeyVersion) -> list[t.KeyVersion]:
@@ -131,11 +118,6 @@ def _versions_before(store: Store, key: bytes, version: t.KeyVersion) -> list[t.
 
 def _is_emergency(version: t.KeyVersion) -> bool:
     return version.message.startswith(_EMERGENCY_MARK)
-
-
-def _is_seen_in_stamp(version: t.KeyVersion, source: SourceKeys) -> bool:
-    stamp = source.stamp
-    return stamp is not None and (version.revision <= stamp.revision or version.commit == stamp.id)
 
 
 def _is_pending_fix(

@@ -14,6 +14,7 @@ from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.sources.revert import revert_read
 from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
+from kvstore.documents.planning.baseline import Stamp
 from kvstore.documents.planning.changes import OPERATION_BYTES
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
@@ -186,11 +187,7 @@ class MemberHost:
 
     async def hidden_issuers(self) -> dict[bytes, bytes] | None:
         """Return all issuers if the caller may write a route, which can ask an auth service."""
-        if not writes_routes(self._writable):
-            return None
-        request = t.RangeRequest(_ISSUERS, prefix_end(_ISSUERS))
-        stored = await on_loop(partial(self._parts.access.read, request))
-        return {each.key: each.value for each in stored.kvs}
+        return await self.read_unauthorized(_ISSUERS) if writes_routes(self._writable) else None
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the error for a batch that is too large."""
@@ -238,6 +235,13 @@ class MemberHost:
         request = t.RangeRequest(prefix, prefix_end(prefix))
         stored = await on_loop(partial(self._parts.access.read, request))
         return {each.key: each.value for each in stored.kvs}
+
+    def adopt_stamp(self, stamp: Stamp) -> bool:
+        """Record a stamp's ID as the commit, if it is of this cluster and the caller names none."""
+        is_own = stamp.cluster_id == self._backend.cluster_id
+        if is_own and not self._caller.commit:
+            self._caller = replace(self._caller, commit=stamp.id)
+        return is_own and self._caller.commit == stamp.id
 
     def check_read(self, keys: Sequence[t.PastKey]) -> None:
         """Raise a ``KvError`` if a plan reads more than one revision can change."""

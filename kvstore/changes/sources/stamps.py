@@ -1,0 +1,70 @@
+"""Keeps an uploaded export from undoing the changes that were made after its stamp.
+
+The stamp is ignored if the caller names a Git commit, or shows with an entity tag that it has read
+the current keys. ``kvstore apply`` has more evidence, and judges it in ``tools/gitops/drift.py``.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+
+from kvstore import types as t
+from kvstore.changes.draft import Draft
+from kvstore.changes.errors import conflict, how_to_force, some_keys
+from kvstore.changes.host import Host
+from kvstore.changes.plan import Plan
+from kvstore.changes.reads import LOOKUPS_MAX, read_versions
+from kvstore.changes.tags import has_read
+from kvstore.documents.planning.baseline import Stamp
+from kvstore.errors import ConfigError, ErrorKind
+from kvstore.util.quoting import counted
+from kvstore.util.text_encoding import decode_text
+
+
+async def with_stamp_check(
+    host: Host, request: t.ChangeRequest, source: t.DocumentSource, draft: Draft
+) -> Draft:
+    """Object to undoing a version that the document has not seen. With ``force``, only warn."""
+    plan, stamp = draft.plan, _stamp_of(source)
+    if stamp is None or stamp.prefix != plan.prefix or not host.adopt_stamp(stamp):
+        return draft
+    # Filling an empty prefix is a restore.
+    if has_read(request) or plan.is_filling:
+        return draft
+    notices = list(plan.notices)
+    if (rest := sum(each.before is None for each in plan.changes) - LOOKUPS_MAX) > 0:
+        text = f"not checking whether someone deleted {counted(rest, 'more added key')}"
+        notices.append(t.Notice.info(t.NoticeKind.UNCHECKED, text))
+    replaced = _replaced_versions(host, plan, stamp.revision)
+    if stale := [key async for key, version in replaced if not stamp.has_seen(version)]:
+        problem = f"{some_keys(sorted(stale))} changed after this file was exported"
+        if request.force:
+            notices.append(t.Notice.warning(t.NoticeKind.PLAN, f"{problem}, and this undoes that"))
+        else:
+            error = conflict(
+                ErrorKind.KEYS_CHANGED,
+                f"{problem}. Nothing was written; export it again and repeat any edits, or, to "
+                f"overwrite the changes, {how_to_force(request)}. If the file is the desired "
+                "state, remove its '# stamp' line",
+            )
+            draft = draft._replace(objection=error)
+    return draft._replace(plan=plan._replace(notices=notices))
+
+
+def _stamp_of(source: t.DocumentSource) -> Stamp | None:
+    if not (source.patch or source.stored):
+        with suppress(ConfigError):
+            return Stamp.find(decode_text(source.document, "the document"))
+    return None
+
+
+async def _replaced_versions(
+    host: Host, plan: Plan, after: int
+) -> AsyncIterator[tuple[bytes, t.KeyVersion]]:
+    """Yield the version that each change undoes. For an added key, that is a later deletion."""
+    for each in plan.changes:
+        # A first hint undoes nobody's change.
+        if isinstance(each.before, t.KeyVersion) and (each.changes_value or each.old_hint):
+            yield each.key, each.before
+    for key in [each.key for each in plan.changes if each.before is None][:LOOKUPS_MAX]:
+        if versions := await read_versions(host.send, key, after):
+            yield key, versions[-1]

@@ -1,0 +1,121 @@
+"""An export to standard output does not undo later changes, however it is sent back."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from kvstore.client import attributed
+from tests.rules.changes.site import RejectedError
+from tests.rules.changes.table import Done, Rejected, Rule, rows
+
+UPLOAD = "/v1/config?prefix=shop/&format=yaml"
+STORED = {"shop/greeting": "hello", "shop/pool": "small", "shop/zone": "west"}
+GREETED = {"shop/greeting": "bonjour"}
+
+
+def export(site):
+    return site.cli("export --format document shop/ -")
+
+
+def export_before_each_change(site):
+    """Write edited exports that lack three changes, two, one and none."""
+    for name, change in (
+        ("changed", lambda: site.db.put("shop/pool", "large")),
+        ("added", lambda: site.db.put("shop/debug", "verbose")),
+        ("deleted", lambda: site.db.delete("shop/zone")),
+        ("fresh", lambda: None),
+    ):
+        Path(f"{name}.yaml").write_text(export(site).replace("hello", "bonjour"))
+        change()
+    stale = Path("deleted.yaml").read_text()
+    Path("unstamped.yaml").write_text(stale.partition("# stamp")[0])
+    Path("other-cluster.yaml").write_text(re.sub(r"of cluster \w+", "of cluster 0", stale))
+    Path("other-prefix.yaml").write_text(stale.replace('"shop/"', '"staging/"'))
+
+
+def upload(send, name, force=False):
+    return send("PUT", UPLOAD + "&force=true" * force, Path(f"{name}.yaml").read_text())
+
+
+def apply(site, name, force=False):
+    return site.cli(f"apply --yes --prune --prefix shop/ {name}.yaml" + " --force" * force)
+
+
+def apply_in_python(site, name, force=False):
+    text = Path(f"{name}.yaml").read_text()
+    return site.python(lambda db: db.apply("shop/", text, force=force))
+
+
+def names_the_undone_key(_site, result):
+    assert re.search(r"shop/zone [^\n]* undoes that", str(result))
+
+
+WAYS = {
+    "rest": lambda site, it: upload(site.rest, *it),
+    "console": lambda site, it: upload(site.console, *it),
+    "cli": lambda site, it: apply(site, *it),
+    "python": lambda site, it: apply_in_python(site, *it),
+}
+RESTORED = GREETED | {"shop/zone": "west"}
+STAMP = Rule(
+    name="stamped export",
+    given=STORED,
+    prepare=export_before_each_change,
+    ways=WAYS,
+    outcomes=[
+        Rejected("changed", ["changed"], "shop/debug, shop/pool(,| and) shop/zone changed after"),
+        Rejected("added", ["added"], "shop/debug(,| and) shop/zone changed after"),
+        Rejected("deleted", ["deleted"], "shop/zone changed after .* was exported.*--force"),
+        Done("fresh", ["fresh"], GREETED),
+        Done("forced", ["deleted", True], RESTORED, names_the_undone_key),
+        Done("without its stamp", ["unstamped"], RESTORED),
+        Done("of another cluster", ["other-cluster"], RESTORED),
+        Done("of another prefix", ["other-prefix"], RESTORED),
+    ],
+)
+
+
+@rows(STAMP)
+def test_rule(row, site):
+    row.check(site)
+
+
+@pytest.fixture
+def exported(site):
+    for key, value in STORED.items():
+        site.db.put(key, value)
+    return export(site)
+
+
+def test_one_export_is_edited_and_sent_repeatedly_in_every_way(site, exported):
+    for way, send in WAYS.items():
+        # The key is deleted and added again in turn.
+        text = exported if way in ("console", "python") else re.sub("zone: .*\n", "", exported)
+        Path("shop.yaml").write_text(text.replace("hello", way))
+        send(site, ["shop"])
+        assert site.contents()["shop/greeting"] == way
+        assert ("shop/zone" in site.contents()) == ("zone" in text)
+
+
+def test_upload_ignores_the_stamp_with_the_current_etag(site, exported):
+    site.db.put("shop/pool", "large")
+    with pytest.raises(RejectedError, match=r"^409"):
+        site.rest("PUT", UPLOAD, exported, If_Match="*")
+    etag = site.rest("PATCH", "/v1/config?prefix=shop/&dry_run", {})["etag"]
+    site.rest("PUT", UPLOAD, exported, If_Match=etag)
+    assert site.contents() == STORED
+
+
+def test_upload_from_a_git_commit_ignores_the_stamp(site, exported):
+    site.db.put("shop/pool", "large")
+    with attributed("", "5c1f0ab3"):
+        site.db.apply("shop/", exported)
+    assert site.contents() == STORED
+    assert site.db.history("shop/pool")[-1].commit == "5c1f0ab3"
+
+
+def test_upload_restores_a_prefix_that_is_empty(site, exported):
+    site.cli("del --prefix shop/")
+    site.rest("PUT", UPLOAD, exported)
+    assert site.contents() == STORED
