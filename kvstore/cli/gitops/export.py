@@ -2,11 +2,10 @@
 
 import os
 import sys
-from collections.abc import Collection, Sequence
-from datetime import datetime
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -50,6 +49,27 @@ STANDARD_OUTPUT: Final = Path("-")
 YAML_SUFFIXES: Final = (".yaml", ".yml")
 
 
+class _Keys(NamedTuple):
+    """The keys to export. Their names exclude the prefix.
+
+    Attributes:
+        total: How many of them hold a value.
+        protected: The names that have a secret policy.
+        secrets: The names whose values are masked.
+        is_current: Whether they are the latest state of the store.
+        has_history: Whether they come from the store, and not from a backup.
+    """
+
+    listing: Listing
+    policies: Policies
+    document: Document
+    total: int
+    protected: set[bytes]
+    secrets: set[bytes]
+    is_current: bool
+    has_history: bool
+
+
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("prefix")
 @click.argument("location", metavar="DIR", type=click.Path(path_type=Path))
@@ -74,20 +94,7 @@ YAML_SUFFIXES: Final = (".yaml", ".yml")
 @dry_run_option
 @client_command
 def export(
-    client: Client,
-    prefix: str,
-    location: Path,
-    form: str | None,
-    revision: int,
-    moment: datetime | None,
-    *,
-    backup: BackupSource | None,
-    prune: bool,
-    yes: bool,
-    force: bool,
-    exact: bool,
-    reveal: bool,
-    dry_run: bool,
+    client: Client, prefix: str, location: Path, backup: BackupSource | None, **options: Any
 ) -> None:
     """Export the keys under a prefix to a folder or YAML file.
 
@@ -97,98 +104,111 @@ def export(
     --time and --revision also work after compaction if a policy keeps the history.
     --from-backup needs no cluster. If DIR is -, the file is written to standard output.
     """
-    form = _chosen_format(form, location, exact=exact)
+    form = _chosen_format(options["form"], location, exact=options["exact"])
     start = completed_prefix(encoded(prefix)) if form == DOCUMENT else encoded(prefix)
-    at = point_of(revision, moment)
     store = Store(client.transport)
-    is_current = backup is None and not at
-    if backup is None:
-        listing = read_listing(store, start, at)
-        policies = run(Policies.read(client.transport.invoke, start))
-    elif at:
-        raise click.UsageError("--from-backup cannot be combined with --revision or --time")
-    else:
-        listing, policies = backup.read(start)
-    print_warnings(list(listing.warnings))
-    if is_current:
-        warn_about_rollouts(client.transport, start)
-    values = {key[len(start) :]: item.value for key, item in listing.items.items()}
-    names = [name for name, value in values.items() if not is_marker(name, value)]
-    protected = {name for name in names if policies.is_secret(start + name)}
-    secrets = {
-        name
-        for name in names
-        if not reveal and is_secret_value(policies, start + name, values[name])
-    }
-    hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
-    document = Document(start, values, is_exact=exact, hints=hints)
-    if prune and not values:
+    keys = _read(store, start, backup, options)
+    values = keys.document.values
+    if options["prune"] and not values:
         raise click.ClickException(
             f"no key begins with {escape_bytes(start)!r}, so --prune would remove every file: "
             f"delete {location} yourself if that is intended"
         )
     if location == STANDARD_OUTPUT:
-        if form == DOCUMENT:
-            text = _document_text(start, listing, policies, reveal=reveal)
-        else:
-            text = write_document(with_masks(document, secrets, {}))
-        # A file that is stored whole is printed as it is, and may not allow comments.
-        if is_current and text != values.get(b""):
-            text += new_stamp(store, start, listing.revision).comment()
-        sys.stdout.buffer.write(text)
-        _report_omissions(start, values, secrets)
-        return
-    try:
-        previous = read_baseline(location)
-        history = partial(versions_of, store) if backup is None else _no_versions
-        find_edits = _no_edits if force else EditFinder(location, start, listing, previous, history)
-        if form == DOCUMENT:
-            text = _document_text(start, listing, policies, reveal=reveal)
-            result = export_document(
-                location,
-                start,
-                text,
-                find_edits,
-                replace=yes or force,
-                dry_run=dry_run,
-                has_secret=reveal and bool(protected),
-            )
-        elif form == YAML:
-            result = export_yaml(
-                location,
-                document,
-                find_edits,
-                prune=prune,
-                dry_run=dry_run,
-                secrets=secrets,
-                protected=protected,
-            )
-        else:
-            confirm = _confirm_removal if prune and not yes else None
-            result = export_files(
-                location,
-                document,
-                find_edits,
-                prune=prune,
-                dry_run=dry_run,
-                confirm=confirm,
-                secrets=secrets,
-                protected=protected,
-            )
-        if not dry_run:
-            # An export of the past is meant to undo later changes.
-            baseline = None
-            if is_current:
-                cluster_id = read_header(store, start).cluster_id
-                baseline = baseline_of(
-                    cluster_id, start, listing, result.values, result.left, previous
-                )
-            write_baseline(location, baseline)
-    except OSError as error:
-        name = printable(os.fsdecode(error.filename2 or error.filename or location))
-        raise click.ClickException(f"{name}: {error.strerror}") from error
-    _report_result(result, len(names), listing.revision, dry_run=dry_run)
-    _report_omissions(start, values, secrets)
+        _print(store, keys, form, reveal=options["reveal"])
+    else:
+        try:
+            result = _save(store, keys, location, form, options)
+        except OSError as error:
+            name = printable(os.fsdecode(error.filename2 or error.filename or location))
+            raise click.ClickException(f"{name}: {error.strerror}") from error
+        _report_result(result, keys.total, keys.listing.revision, dry_run=options["dry_run"])
+    _report_omissions(start, values, keys.secrets)
+
+
+def _read(
+    store: Store, start: bytes, backup: BackupSource | None, options: Mapping[str, Any]
+) -> _Keys:
+    """Read the keys from the store or a backup, and print the warnings about them."""
+    at = point_of(options["revision"], options["moment"])
+    if backup is None:
+        listing = read_listing(store, start, at)
+        policies = run(Policies.read(store.transport.invoke, start))
+    elif at:
+        raise click.UsageError("--from-backup cannot be combined with --revision or --time")
+    else:
+        listing, policies = backup.read(start)
+    print_warnings(list(listing.warnings))
+    if is_current := backup is None and not at:
+        warn_about_rollouts(store.transport, start)
+    values = {key[len(start) :]: item.value for key, item in listing.items.items()}
+    hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
+    names = [name for name, value in values.items() if not is_marker(name, value)]
+    secrets = {name for name in names if is_secret_value(policies, start + name, values[name])}
+    return _Keys(
+        listing,
+        policies,
+        Document(start, values, is_exact=options["exact"], hints=hints),
+        total=len(names),
+        protected={name for name in names if policies.is_secret(start + name)},
+        secrets=set() if options["reveal"] else secrets,
+        is_current=is_current,
+        has_history=backup is None,
+    )
+
+
+def _print(store: Store, keys: _Keys, form: str, *, reveal: bool) -> None:
+    """Write one file to standard output."""
+    if form == DOCUMENT:
+        text = _document_text(keys, reveal=reveal)
+    else:
+        text = write_document(with_masks(keys.document, keys.secrets, {}))
+    # A file that is stored whole is printed as it is, and may not allow comments.
+    if keys.is_current and text != keys.document.values.get(b""):
+        text += new_stamp(store, keys.document.prefix, keys.listing.revision).comment()
+    sys.stdout.buffer.write(text)
+
+
+def _save(
+    store: Store, keys: _Keys, location: Path, form: str, options: Mapping[str, Any]
+) -> ExportResult:
+    """Write the files, and record the versions that they have seen."""
+    start, listing, previous = keys.document.prefix, keys.listing, read_baseline(location)
+    history = partial(versions_of, store) if keys.has_history else _no_versions
+    find_edits = (
+        _no_edits if options["force"] else EditFinder(location, start, listing, previous, history)
+    )
+    prune, dry_run = options["prune"], options["dry_run"]
+    if form == DOCUMENT:
+        result = export_document(
+            location,
+            start,
+            _document_text(keys, reveal=options["reveal"]),
+            find_edits,
+            replace=options["yes"] or options["force"],
+            dry_run=dry_run,
+            has_secret=options["reveal"] and bool(keys.protected),
+        )
+    else:
+        confirm = _confirm_removal if prune and not options["yes"] else None
+        write = export_yaml if form == YAML else partial(export_files, confirm=confirm)
+        result = write(
+            location,
+            keys.document,
+            find_edits,
+            prune=prune,
+            dry_run=dry_run,
+            secrets=keys.secrets,
+            protected=keys.protected,
+        )
+    if not dry_run:
+        # An export of the past is meant to undo later changes.
+        baseline = None
+        if keys.is_current:
+            cluster_id = read_header(store, start).cluster_id
+            baseline = baseline_of(cluster_id, start, listing, result.values, result.left, previous)
+        write_baseline(location, baseline)
+    return result
 
 
 def _no_versions(*_: object) -> list[KeyVersion]:
@@ -199,8 +219,8 @@ def _no_edits(_: object) -> list[bytes]:
     return []
 
 
-def _document_text(start: bytes, listing: Listing, policies: Policies, *, reveal: bool) -> bytes:
-    text, warnings = document_file(start, listing, policies, reveal=reveal)
+def _document_text(keys: _Keys, *, reveal: bool) -> bytes:
+    text, warnings = document_file(keys.document.prefix, keys.listing, keys.policies, reveal=reveal)
     print_warnings(warnings)
     return text
 
