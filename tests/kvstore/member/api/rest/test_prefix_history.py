@@ -1,11 +1,16 @@
 """``/v1/history``, ``/v1/state`` and ``/v1/revert``."""
 
 import asyncio
+from unittest import mock
+
+import pytest
 
 from kvstore import types as t
+from kvstore.member.rpc.documents import worker
+from kvstore.member.rpc.documents.host import QUICK_BYTES_MAX, QUICK_ITEMS_MAX
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.support.cluster import Cluster
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 
 
 @scenario()
@@ -84,3 +89,27 @@ async def test_empty_prefix_needs_no_slash(cluster: Cluster) -> None:
     await cluster[0].put(b"key", b"v")
     page = (await RestClient(cluster[0])("GET", "/v1/history?since=1h")).json
     assert [each["keys"][0]["key"] for each in page["revisions"]] == ["key"]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "count", "size", "uses_thread"),
+    [
+        ("shop/", QUICK_ITEMS_MAX, 1, False),
+        ("shop/", QUICK_ITEMS_MAX + 1, 1, True),
+        ("shop/", 1, QUICK_BYTES_MAX, True),
+        ("services/shop/", 1, 1, True),
+        ("gateway/", 1, 1, True),
+    ],
+)
+def test_only_a_small_revert_is_planned_on_the_event_loop(prefix, count, size, uses_thread):
+    async def check(cluster: Cluster) -> None:
+        host = (await cluster.followers())[0]
+        for value in (b"a", b"b"):
+            for number in range(count):
+                await host.put(f"{prefix}{number}".encode(), value * size)
+        with mock.patch.object(worker, "compute", wraps=worker.compute) as compute:
+            result = await RestClient(host)("POST", f"/v1/revert/{prefix}?revision={count + 1}")
+        assert result.json["changed"] == count
+        assert compute.called == uses_thread
+
+    run_scenario(check, 1)
