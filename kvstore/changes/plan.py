@@ -10,6 +10,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
 from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Policy, Rollout
+from kvstore.util.prefixes import common_folder, common_prefix
 
 
 class RolloutInProgressError(ChangeConflictError):
@@ -166,6 +167,12 @@ class Plan(NamedTuple):
     def value_changes(self) -> list[PlannedChange]:
         """The changes to more than a type or a position."""
         return [change for change in self.changes if change.changes_value]
+
+    @property
+    def rollout_prefix(self) -> bytes:
+        """The plan's prefix, or else what its keys have in common."""
+        keys = [change.key for change in self.changes]
+        return self.prefix or common_folder(keys) or common_prefix(keys)
 
     def retyped(self) -> dict[bytes, str]:
         """Return the new type of each key whose type changes although its value does not."""

@@ -34,7 +34,6 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import NoticeKind, calls
 from kvstore.util.cycles import copy_of
-from kvstore.util.prefixes import common_folder, common_prefix
 from kvstore.util.quoting import escape_bytes, escape_text
 
 ATTEMPTS_MAX: Final = 64
@@ -333,10 +332,9 @@ async def _roll_out(
     host: Host, plan: Plan, settings: t.Rollout, response: t.ChangeResponse, *, dry_run: bool
 ) -> None:
     """Start a rollout for the leader to drive."""
-    keys = [change.key for change in plan.changes]
     rollout = replace(
         settings,
-        prefix=plan.prefix or common_folder(keys) or common_prefix(keys),
+        prefix=plan.rollout_prefix,
         id=settings.id or secrets.token_hex(8),
         changes=[change.for_rollout() for change in plan.changes],
         by_leader=True,

@@ -3,17 +3,16 @@
 import shlex
 import sys
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
 import click
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.client import RejectedError
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.cli.backup.source import BackupSource, backup_options
-from kvstore.cli.common.commit import Committer
+from kvstore.cli.common.commit import ADD_ROLLOUT, Committer
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -21,7 +20,7 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import PointType
 from kvstore.cli.gitops.common import keys_only_option
-from kvstore.cli.keys.plan_output import show_json, show_plan
+from kvstore.cli.keys.plan_output import show_json, show_outcome, show_plan
 from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client
@@ -29,10 +28,7 @@ from kvstore.client.prefix_history import revert_source
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types.prefixes import check_all_keys
-from kvstore.util.prefixes import common_folder, common_prefix
 from kvstore.util.quoting import counted, escape_bytes
-
-_ROLLOUT_ADVICE: Final = "add --rollout to this command"
 
 
 class _RevisionType(click.IntRange):
@@ -119,13 +115,13 @@ def revert(
         force=options["force"],
         for_rollout=is_rollout,
     )
-    committer = Committer(client, _ROLLOUT_ADVICE)
+    committer = Committer(client, ADD_ROLLOUT)
     response = _send(committer, request)
     plan = _plan_of(response, source)
     if is_rollout and plan.changes:
-        keys = [each.key for each in plan.changes]
-        folder = plan.prefix if has_prefix else common_folder(keys) or common_prefix(keys)
-        return _roll_out(client, plan._replace(prefix=folder), options)
+        show_plan(plan, keys_only=options["keys_only"], reveal=options["reveal"])
+        folder = plan.prefix if has_prefix else plan.rollout_prefix
+        return roll_out(client, plan._replace(prefix=folder), options)
     if asks and plan.changes:
         committer.confirm(response, plan.counts())
         response = _send(committer, replace(request, dry_run=False, planned=response.planned()))
@@ -150,17 +146,8 @@ def _source(
 
 
 def _send(committer: Committer, request: t.ChangeRequest) -> t.ChangeResponse:
-    """Run a request, and print its notices even if it is rejected."""
-    try:
-        with requiring_prefix_history():
-            response = committer.send(request)
-    except RejectedError as error:
-        committer.show_notices(error.response)
-        raise
-    if response.restored_revision:
-        print_status(f"reverting to revision {response.restored_revision}")
-    committer.show_notices(response)
-    return response
+    with requiring_prefix_history():
+        return committer.send_with_notices(request)
 
 
 def _plan_of(response: t.ChangeResponse, source: t.RevertSource) -> Plan:
@@ -188,18 +175,10 @@ def _report(plan: Plan, response: t.ChangeResponse, undo: str, options: dict[str
         )
 
 
-def _roll_out(client: Client, plan: Plan, options: dict[str, Any]) -> int:
-    show_plan(plan, keys_only=options["keys_only"], reveal=options["reveal"])
-    return roll_out(client, plan, options)
-
-
 def _show_result(plan: Plan, written: int | None, options: dict[str, Any]) -> None:
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if current_options().write_out == "json":
         show_json(plan, **display, new_revision=written)
-        return
-    show_plan(plan, **display)
-    if not plan.changes:
-        print("nothing to change")
     else:
-        print(f"{plan.counts()}, revision {written}" if written else f"dry run: {plan.counts()}")
+        show_plan(plan, **display)
+        show_outcome(plan, written)

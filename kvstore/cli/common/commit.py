@@ -6,7 +6,7 @@ from typing import Final
 import click
 
 from kvstore import types as t
-from kvstore.changes.client import run_change
+from kvstore.changes.client import RejectedError, run_change
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.common.retry import print_status, with_retries
@@ -14,6 +14,8 @@ from kvstore.tools.gitops.undo import undo_advice
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a call while no member responds."""
+ADD_ROLLOUT: Final = "add --rollout to this command"
+"""The advice of a command that can roll its change out itself."""
 
 
 class Committer:
@@ -47,6 +49,18 @@ class Committer:
                 applied = f"{done} of {total} transactions were applied"
                 print_status(f"{applied}; run the command again to finish")
             raise
+
+    def send_with_notices(self, request: t.ChangeRequest) -> t.ChangeResponse:
+        """Run a request, and print its notices even if it is rejected."""
+        try:
+            response = self.send(request)
+        except RejectedError as error:
+            self.show_notices(error.response)
+            raise
+        if response.restored_revision:
+            print_status(f"reverting to revision {response.restored_revision}")
+        self.show_notices(response)
+        return response
 
     def show_notices(self, response: t.ChangeResponse) -> None:
         """Print the notices that an earlier response did not have."""

@@ -38,7 +38,7 @@ from kvstore.cli.gitops.common import (
     source_options,
 )
 from kvstore.cli.keys.lock import terminable
-from kvstore.cli.keys.plan_output import show_json, show_plan
+from kvstore.cli.keys.plan_output import show_json, show_outcome, show_plan
 from kvstore.client import Client, Store, attributed
 from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.planning.source import DIRTY
@@ -156,12 +156,8 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
             revision = _commit(client, planned, yes=options["yes"], dry_run=options["dry_run"])
     if as_json:
         show_json(plan, **display, **kept_fixes(planned), new_revision=revision)
-    elif not plan.changes:
-        print("nothing to change")
-    elif options["dry_run"]:
-        print(f"dry run: {plan.counts()}")
     else:
-        print(f"{plan.counts()}, revision {revision}")
+        show_outcome(plan, revision)
     if options["wait"] and not options["dry_run"]:
         _wait(store, plan, revision or plan.revision, options["wait_timeout"], instances)
     return 0

@@ -3,18 +3,17 @@
 import platform
 import shlex
 from collections.abc import Sequence
-from ipaddress import ip_address
 from pathlib import Path
 
 from kvstore.provisioning.addresses import MemberAddress
-from kvstore.shared.http.addresses import is_ip_address
+from kvstore.shared.http.addresses import is_loopback
 from kvstore.version import KVSTORE_VERSION
 
 
 def have_own_machines(members: Sequence[MemberAddress]) -> bool:
     """Return whether each member has a remote machine to itself, as the systemd unit requires."""
     hosts = {member.host for member in members}
-    return len(hosts) == len(members) and not any(map(_is_loopback, hosts))
+    return len(hosts) == len(members) and not any(map(is_loopback, hosts))
 
 
 def commands(directory: Path, members: Sequence[MemberAddress]) -> list[str]:
@@ -36,7 +35,3 @@ def commands(directory: Path, members: Sequence[MemberAddress]) -> list[str]:
         options = [] if member == members[-1] else ["--no-block"]
         starts.append([*ssh, "systemctl", "enable", "--now", *options, "kvstore"])
     return [shlex.join(command) for command in (*copies, *installations, *starts)]
-
-
-def _is_loopback(host: str) -> bool:
-    return ip_address(host).is_loopback if is_ip_address(host) else host == "localhost"

@@ -17,14 +17,14 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import encode_printable, named
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.client import Client
 
 _ROLLOUT_ADVICE: Final = "make the change in an export, and pass that to 'kvstore rollout'"
 
 
 def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
-    decorators: list[Callable[..., Any]] = [
+    options: list[Callable[..., Any]] = [
         click.argument("source_key", metavar="SOURCE"),
         click.argument("target_key", metavar="TARGET"),
         click.option("--prefix", is_flag=True, help="SOURCE and TARGET are folders of keys."),
@@ -34,9 +34,7 @@ def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
         message_option,
         dry_run_option,
     ]
-    for decorator in reversed(decorators):
-        function = decorator(function)
-    return function
+    return with_options(function, options)
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))

@@ -23,24 +23,17 @@ from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
     edit_until,
+    is_correctable,
     report,
     report_unchanged,
 )
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import KvError
 from kvstore.types import BatchRequest, KeyHint
 
 _HEX_LINE_BYTES: Final = 16
-_CORRECTABLE: Final = (
-    ErrorKind.POLICY_VIOLATION,
-    ErrorKind.BREAKS_READER,
-    ErrorKind.WRONG_TYPE,
-    ErrorKind.UNMASKS_SECRET,
-    ErrorKind.INVALID_GATEWAY_DOCUMENT,
-    ErrorKind.UNINTENDED_ACCESS,
-)
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
@@ -141,7 +134,7 @@ class Editing:
             hints = make_change(self._store.transport, check).hints
             revision, newer = self._session.with_message(partial(self._save, value, hints))
         except KvError as error:
-            if not any(kind.matches(error) for kind in _CORRECTABLE):
+            if not is_correctable(error):
                 raise
             confirm_retry(escape_text(error.message))
             return False

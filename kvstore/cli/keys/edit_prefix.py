@@ -17,6 +17,7 @@ from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
     edit_until,
+    is_correctable,
     report,
     report_unchanged,
 )
@@ -34,13 +35,6 @@ from kvstore.util.text_encoding import decode_text
 
 ATTEMPTS_MAX: Final = 8
 """How often to save again after concurrent writes that do not show in the text."""
-_CORRECTABLE: Final = (
-    ErrorKind.POLICY_VIOLATION,
-    ErrorKind.BREAKS_READER,
-    ErrorKind.UNMASKS_SECRET,
-    ErrorKind.INVALID_GATEWAY_DOCUMENT,
-    ErrorKind.UNINTENDED_ACCESS,
-)
 
 
 class _Stored(NamedTuple):
@@ -101,7 +95,7 @@ class PrefixEditing:
             self._session.check_resolved(text)
             newer = self._session.with_message(partial(self._save, text))
         except KvError as error:
-            if not any(kind.matches(error) for kind in _CORRECTABLE):
+            if not is_correctable(error):
                 raise
             problem = error.message
         except (ConfigError, ValueError) as error:

@@ -45,6 +45,14 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
         write_lines(f"moved {escape_bytes(key)}")
 
 
+def show_outcome(plan: Plan, revision: int | None) -> None:
+    """Print the line that ends a plan. Without a revision, nothing was written."""
+    if not plan.changes:
+        print("nothing to change")
+    else:
+        print(f"{plan.counts()}, revision {revision}" if revision else f"dry run: {plan.counts()}")
+
+
 def _lease_note(change: PlannedChange) -> str:
     if change.before is None or not change.before.lease:
         return ""
