@@ -22,6 +22,7 @@ _FORCEABLE: Final = (
     ErrorKind.BREAKS_READER,
     ErrorKind.WRONG_TYPE,
     ErrorKind.PARTIAL_UPDATE,
+    ErrorKind.MISSING_SLASH,
     ErrorKind.UNINTENDED_ACCESS,
 )
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError
+from kvstore.changes.errors import conflict, how_to_force
 from kvstore.changes.folders.file_warnings import (
     folder_warnings,
     missed_file_key,
@@ -22,7 +22,7 @@ from kvstore.documents.planning.listing import Listing
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.safeguards import SkippedFile, joined_key
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types.prefixes import check_all_keys
 from kvstore.util.quoting import escape_bytes
 
@@ -66,20 +66,24 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     if key := missed_file_key(source, listing.items, layers):
         notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
         notices[-1].key = key
-    objection = None if request.force or keys.compare_only else _missing_slash(source, listing)
+    objection = (
+        None if request.force or keys.compare_only else _missing_slash(request, source, listing)
+    )
     return Draft(plan._replace(notices=notices), listing, objection=objection)
 
 
-def _missing_slash(source: SourceKeys, listing: Listing) -> KvError | None:
+def _missing_slash(
+    request: t.ChangeRequest, source: SourceKeys, listing: Listing
+) -> KvError | None:
     """Object to a first write that names its keys like ``config/shopport``."""
     prefix = source.prefix
     key = joined_key(prefix, source.values)
     if key is None or any(prefix + name in listing.items for name in source.values):
         return None
-    return ChangeConflictError(
-        f"prefix '{escape_bytes(prefix)}' has no trailing slash, so keys would be named like "
-        f"{escape_bytes(key)}. Nothing was written; use the prefix '{escape_bytes(prefix)}/', "
-        "or --force if that is intended"
+    return conflict(
+        ErrorKind.MISSING_SLASH,
+        f"keys would be named like {escape_bytes(key)}. Nothing was written; use the prefix "
+        f"'{escape_bytes(prefix)}/', or {how_to_force(request)}",
     )
 
 

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from kvstore import types as t
+from kvstore.types import calls
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 NO_FILES = dict.fromkeys(("rest", "python", "console"), "it reads neither Git nor exports")
@@ -84,6 +86,14 @@ MISSING_SLASH = Rule(
         Done("forced", ("config/cart --force", "port"), {"config/cartport": "80"}),
     ],
 )
+
+
+def test_console_offers_to_force_an_import_without_a_slash(site):
+    source = t.KeysSource([t.SourceKey(b"port", b"80")])
+    request = t.ChangeRequest(b"app", keys=source, for_console=True, returns_rejection=True)
+    rejection = site.client.call(calls.CHANGE, request).rejection
+    assert rejection.is_forceable
+    assert "Force this change" in rejection.message
 
 
 @rows(EMPTY_PREFIX, STALE_EXPORT, MISSING_SLASH)
