@@ -56,7 +56,7 @@ class Cluster:
 
     @property
     def client(self) -> Client:
-        """The client. Without a leader, this fails at once, so that no read has to time out."""
+        """The client. Without a leader, this fails immediately, so that no read times out."""
         if not any(member.reachable and member.leader for member in self.members):
             raise ErrorKind.NO_LEADER.error()
         return self._client

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore import types as t
+from kvstore.client import prefix_end
 from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
 from kvstore.tools.upgrade.findings import Affected, Result, Unchecked, shell_word
 from kvstore.util.private_keys import LABEL_END, contains_private_key
@@ -70,11 +71,22 @@ def private_keys(cluster: Cluster) -> Iterator[Result]:
     for key in keys:
         if key.startswith(t.SYSTEM_PREFIX) or cluster.policies.is_secret(key):
             continue
-        if (item := cluster.store.get(key)) and contains_private_key(item.value):
-            yield Affected(
-                escape_bytes(key),
-                "The value has a private key, so history, search and exports will mask it, and "
-                "only their owner will be able to read new files with it.",
-                "Add --reveal to the scripts that need it from those commands, and mask it now",
-                f"kvstore policy set {shell_word(key)} --secret",
-            )
+        stored = cluster.client.get(key, prefix_end(key), limit=1)
+        if any(each.key == key and contains_private_key(each.value) for each in stored.kvs):
+            yield _private_key(key, cluster.policies.rules(key), has_neighbors=stored.more)
+
+
+def _private_key(key: bytes, rules: t.Policy, *, has_neighbors: bool) -> Affected:
+    problem = (
+        "The value has a private key, so history, search and exports will mask it, and only their "
+        "owner will be able to read new files with it."
+    )
+    advice = "Add --reveal to the scripts that need it from those commands"
+    # A policy would mask the neighbors too, and suspend the key's validation until the upgrade.
+    if has_neighbors or rules.schema or rules.format:
+        return Affected(escape_bytes(key), problem, f"{advice}, and accept this")
+    command = f"kvstore policy set {shell_word(key)} --secret"
+    if rules.require_message:
+        # A member of the previous release does not copy it to a nested policy.
+        command += " --require-message"
+    return Affected(escape_bytes(key), problem, f"{advice}, and mask it now", command)

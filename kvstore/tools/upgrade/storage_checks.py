@@ -20,7 +20,7 @@ def early_compaction(cluster: Cluster) -> Iterator[Result]:
         yield Affected(
             "",
             f"The store uses at least {EARLY_COMPACTION_FRACTION:.0%} of the quota or memory limit "
-            f"on {_names(full)}, so its oldest history will be compacted at once.",
+            f"on {_names(full)}, so its oldest history will be compacted immediately.",
             f"To keep the history, restart each member with --quota-backend-bytes={quota} and "
             f"enough memory. Or set {EARLY_COMPACTION.flag}=false on each, and accept this",
         )

@@ -141,6 +141,7 @@ alarm disarm
 ~ defrag
 repair-times --dry-run
 ~ upgrade status
+~ upgrade status -w json
 ~ upgrade finalize --dry-run
 downgrade validate 3.6
 downgrade enable 3.5

@@ -73,6 +73,8 @@ policy set vault/db/ --keep-history 5
 policy set vault/same/ --secret --schema schema.json --check-formats
 policy set staged/ --require-rollout
 policy set staged/db/ --keep-history 5
+policy set gateway/routes/team --gateway
+policy set gateway/routes/team-a --keep-history 5
 
 put notes/tls 'starts with -----BEGIN PRIVATE KEY----- and is kept elsewhere'
 policy set masked/ --secret
@@ -100,6 +102,8 @@ user grant-role root root
 """
 AFFECTED: Final = {
     ("members", "empty-layer:hosts/a/"),
+    ("members", "empty-layer:staged/a/"),
+    ("members", "nested-policy:gateway/routes/team-a"),
     ("members", "nested-policy:vault/db/"),
     ("members", "private-key:tls/web"),
     ("members", "route-writer:team"),
@@ -129,7 +133,7 @@ def plant(site: PreviousSite) -> None:
     commands += [["put", key, PRIVATE_KEY] for key in ("tls/web", "masked/web")]
     site.run_previous(commands)
     url = f"{site.member.client_url}/v1/config?prefix=config/shop/"
-    for layer in ("hosts/a/", "config/marked/", "config/filled/"):
+    for layer in ("hosts/a/", "staged/a/", "config/marked/", "config/filled/"):
         read_url(f"{url}&prefix={layer}&format=json")
     read_url(f"{url}&prefix=hosts/unmerged/")
     with site.member.client() as client:

@@ -129,6 +129,21 @@ def test_policy_that_inherits_no_constraint_is_not_listed(db: Store) -> None:
     assert ids(db) == []
 
 
+def test_private_key_gets_a_policy_only_if_that_changes_nothing_else(db: Store) -> None:
+    for key in ("alone", "key", "noted/key", "typed/key"):
+        put(db, key, PRIVATE_KEY)
+    put(db, "keycloak", "public")
+    Client.of(db.transport).policy_set(Policy(b"typed/", schema='{"type": "object"}'))
+    Client.of(db.transport).policy_set(Policy(b"noted/", require_message=True))
+    results = [each.result for each in findings(db, member(), member(KVSTORE_VERSION))]
+    assert {each.subject: each.command for each in results if isinstance(each, Affected)} == {
+        "alone": "kvstore policy set alone --secret",
+        "key": "",
+        "noted/key": "kvstore policy set noted/key --secret --require-message",
+        "typed/key": "",
+    }
+
+
 def test_fix_has_the_options_that_policies_require(db: Store) -> None:
     client = Client.of(db.transport)
     client.policy_set(Policy(b"staged/", require_rollout=True))
