@@ -1,11 +1,15 @@
 """The routes without ``allow`` that a change puts wholly under another route's rule."""
 
 from collections.abc import Iterator
+from itertools import product
 
 from kvstore.gateway.config.route_parser import ANYONE, allow_text
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.inheritance import whole_rules
-from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.gateway.reach.prober import is_within
+from kvstore.gateway.reach.samples import common_requests
+from kvstore.gateway.routing.access import Scope
+from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
 
 
@@ -25,6 +29,45 @@ def closed_routes(change: RouteChange) -> Iterator[str]:
                 f"the allow of route {source} closes all of route {name}, which has none; add "
                 f"'allow: {ANYONE}' to route {name} to keep it open, or '{allow_text(rules)}'"
             )
+
+
+def mixed_audiences(change: RouteChange) -> Iterator[str]:
+    """Describe each route without ``allow`` that would need another audience than its surroundings.
+
+    For example, ``a.test/*`` admits staff, and calls by name admit services. A route for
+    ``a.test/checkout`` that only sets a timeout inherits both rules, and so locks staff out.
+    """
+    before, after = change.before.table, change.after.table
+    with_allow = Routes(it for it in after.routes.by_name.values() if it.has_allow)
+    services = {it for route in change.new.values() for it in route.services}
+    for name, route in sorted(after.routes.by_name.items()):
+        if route.has_allow or route.is_by_name or services.isdisjoint(route.services):
+            continue
+        old = before.routes.by_name.get(name)
+        known = set(whole_rules(before, old)) if old else set()
+        if old and not known:
+            continue
+        added = [it for it in whole_rules(after, route) if it not in known]
+        sources = [after.routes.by_name[it] for it in added if it not in after.invalid]
+        samples = common_requests(route.conditions, route.conditions, change.after.depth)
+        for source, sample in product(sources, samples):
+            outer = with_allow.find(sample.host, sample.parts, sample.head)
+            if outer and outer.services & route.services and _is_other_audience(outer, source):
+                allow = allow_text(outer.policy.rules) if outer.policy.rules else f"allow: {ANYONE}"
+                yield (
+                    f"route {name} has no allow, so it inherits that of route {source.name}, and "
+                    f"rejects callers that route {outer.name} admits; add '{allow}' to route {name}"
+                )
+                break
+
+
+def _is_other_audience(route: GatewayRoute, source: GatewayRoute) -> bool:
+    """Return whether a route replaces another's rule, and is not just a stricter area within it."""
+    scope, other = Scope.of(route), Scope.of(source)
+    if not (source.policy.rules and scope.replaces(other)):
+        return False
+    rules = route.policy.rules
+    return not rules or (scope.path == other.path and not is_within(rules, source.policy.rules))
 
 
 def routes_without_login(change: RouteChange) -> Iterator[str]:

@@ -122,6 +122,19 @@ WRITTEN = Rule(
         written("open calls", NEW_KEY, "{service: web, by_name: true, allow: anyone}"),
     ],
 )
+CHECKOUT = "service: web\nhost: a.test\npath: /checkout/*\n"
+AUDIENCES = Rule(
+    name="two audiences",
+    given={
+        "gateway/routes/site": "{service: web, host: a.test, allow: {groups: [staff]}}",
+        "gateway/routes/calls": "{service: web, by_name: true, allow: {groups: [services]}}",
+    },
+    ways=WRITES,
+    outcomes=[
+        Rejected("both rules", (NEW_KEY, CHECKOUT, False), r"add 'allow: \{groups: \[staff\]\}'"),
+        written("own allow", NEW_KEY, CHECKOUT + "allow: {groups: [staff]}"),
+    ],
+)
 DELETED = Rule(
     name="side effect of a deletion",
     given={
@@ -156,7 +169,7 @@ CLAIMS = Rule(
 )
 
 
-@rows(INVALID, WRITTEN, DELETED, CLAIMS)
+@rows(INVALID, WRITTEN, AUDIENCES, DELETED, CLAIMS)
 def test_rule(row, site):
     row.check(site)
 

@@ -11,7 +11,7 @@ from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.reach import openings, prober
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.closings import closed_routes, routes_without_login
+from kvstore.gateway.reach.closings import closed_routes, mixed_audiences, routes_without_login
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.routing.routes import GatewayRoute
@@ -149,6 +149,33 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
 ) -> None:
     problems = list(closed_routes(change_of(stored, edits)))
     assert [f"closes all of route {closed}," in it for it in problems] == [True] * bool(closed)
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "advice"),
+    [
+        ("staff calls", "export", "allow: {groups: [staff]}"),
+        ("staff export", "calls", "allow: {groups: [staff]}"),
+        ("", "staff partners export", "allow: {groups: [staff]}"),
+        ("partners open-admin", "export", "allow: anyone"),
+        ("staff", "export", ""),
+        ("staff admin", "export", ""),
+        ("staff export", "admin", ""),
+        ("admin tenant", "export", ""),
+        ("staff any-calls", "export", ""),
+        ("staff calls", "status", ""),
+        ("staff calls export", "export=help", ""),
+        ("partners export", "open-admin", ""),
+        ("shop-staff calls", "export", ""),
+    ],
+)
+def test_route_that_locks_out_the_audience_around_it_is_found(
+    stored: str, edits: str, advice: str
+) -> None:
+    problems = list(mixed_audiences(change_of(stored, edits)))
+    assert [it.partition("; ")[2] for it in problems] == (
+        [f"add '{advice}' to route export"] if advice else []
+    )
 
 
 @pytest.mark.parametrize(
