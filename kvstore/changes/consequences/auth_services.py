@@ -41,14 +41,17 @@ def auth_service_warnings(before: RoutingTable, after: RoutingTable) -> Iterator
             "allow.groups causes a check; allow one of its groups instead, and let the auth "
             "service decide which users to admit"
         )
+
+
+def newly_unverified_headers(
+    before: RoutingTable, after: RoutingTable
+) -> Iterator[tuple[str, bytes]]:
+    """Yield (route, header) where a route starts to read the client's copy of a passed header."""
     for name, route in after.routes.by_name.items():
         earlier = before.routes.by_name.get(name)
         known = _unverified_headers(before, earlier) if earlier else set()
         for header in sorted(_unverified_headers(after, route) - known):
-            yield (
-                f"route {name} reads the client's own {header.decode()}, not the auth service's, "
-                "which only instances receive; use the consumer or its groups instead"
-            )
+            yield name, header
 
 
 def _routes_of(table: RoutingTable, auth_service: str) -> list[str]:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from kvstore import types as t
+from kvstore.changes.consequences.auth_services import newly_unverified_headers
 from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.gateway_documents import (
     auth_services,
@@ -50,7 +51,8 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
         (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES),
         (_UNINTENDED, "whether all gateways can read the routes", _unreadable_routes, ""),
         (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
-        (_UNINTENDED, "whether the routes read claim headers", _unverified_claims, ""),
+        (_UNINTENDED, "whether the routes read forgeable headers", _unverified_headers, ""),
+        (_UNINTENDED, "whether two documents have one issuer", _duplicate_issuers, ISSUERS),
         (
             _UNINTENDED,
             "whether tokens gain groups",
@@ -125,17 +127,52 @@ async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[
             yield problem
 
 
-async def _unverified_claims(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    """Yield the routes that start to take a sticky value or a rate counter from a claim header."""
+async def _unverified_headers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    """Yield the routes that start to read a header whose verified value only instances get."""
     async for old, route in written_routes(reader, changes):
-        # Matching on one makes the document invalid.
+        # Matching on a claim header makes the document invalid.
         headers = set(filter(is_claim_header, route.headers_read - route.headers_matched))
         headers -= old.headers_read if old else set()
         for header in sorted(headers):
+            yield _unverified_message(route.name, header, "the verified claim")
+    if not (changes.written(ROUTES.encode()) or changes.written(ISSUERS.encode())):
+        return
+    before, after = await auth_services(reader, changes)
+    if after:
+        change = await route_change(reader, changes)
+        old_table = change.before.table.with_auth_services(before)
+        for name, header in newly_unverified_headers(old_table, change.after.table):
+            yield _unverified_message(name, header, "the auth service's")
+
+
+def _unverified_message(route: str, header: bytes, verified: str) -> str:
+    return (
+        f"route {route} reads the client's own {header.decode()}, not {verified}, which only "
+        "instances receive; use the consumer or its groups instead"
+    )
+
+
+async def _duplicate_issuers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    """Yield the documents that start to share their 'iss' with another."""
+    if not changes.written(ISSUERS.encode()):
+        return
+    before, changed = await changed_documents(reader, changes, ISSUERS, read_issuer)
+    after = {**await stored_documents(reader, ISSUERS, read_issuer), **changed}
+    names: dict[str, list[str]] = {}
+    for name, document in sorted(after.items()):
+        if isinstance(document, Issuer):
+            names.setdefault(document.issuer, []).append(name)
+    for iss, sharing in names.items():
+        if sharing[1:] and any(it in changed and _iss(before.get(it)) != iss for it in sharing):
             yield (
-                f"route {route.name} reads the client's own {header.decode()}, not the verified "
-                "claim, which only instances receive; use the consumer or its groups instead"
+                f"{noun_with_names('issuer', sharing)} have the same 'issuer', {iss}, so gateways "
+                f"would use only {sharing[0]}; list all audiences in one document, give each "
+                "signer its own 'issuer', or delete the other document in the same change"
             )
+
+
+def _iss(document: object) -> str:
+    return document.issuer if isinstance(document, Issuer) else ""
 
 
 async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

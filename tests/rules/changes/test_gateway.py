@@ -167,9 +167,37 @@ CLAIMS = Rule(
         written("already stored", ADMIN_KEY, STICKY % "b.test"),
     ],
 )
+PASSING = SSO + "path: /verify\nheaders: [X-Org%s]"
+PASSED = Rule(
+    name="passed header that clients can forge",
+    given={SSO_KEY: PASSING % "", ADMIN_KEY: ADMIN + "sticky: 'header:X-Session'"},
+    ways=CLAIMS.ways,
+    outcomes=[
+        Rejected("sticky", (ADMIN_KEY, ADMIN + "sticky: 'header:X-Org'", False), "own x-org"),
+        Rejected("newly passed", (SSO_KEY, PASSING % ", X-Session", False), "own x-session"),
+        written("forced", ADMIN_KEY, ADMIN + "sticky: 'header:X-Org'", force=True),
+        written("not read", SSO_KEY, PASSING % ", X-Team"),
+        written("service without a login", NEW_KEY, LIMITED % "X-Org"),
+    ],
+)
+OTHER_KEY, COPY_KEY = "gateway/issuers/other", "gateway/issuers/copy"
+OTHER = ISSUER.replace("id.test", "other.test")
+SAME_ISSUER = Rule(
+    name="two documents with one issuer",
+    given={ISSUER_KEY: ISSUER, OTHER_KEY: OTHER},
+    prepare=lambda site: site.client.put(COPY_KEY.encode(), OTHER.encode()),
+    ways=CLAIMS.ways,
+    outcomes=[
+        Rejected("new", (SSO_KEY, ISSUER, False), "same 'issuer'.*use only id"),
+        Rejected("edited", (COPY_KEY, ISSUER, False), "same 'issuer'.*use only copy"),
+        written("forced", SSO_KEY, ISSUER, force=True),
+        written("another issuer", SSO_KEY, ISSUER.replace("id.test", "new.test")),
+        written("already stored", COPY_KEY, OTHER + "leeway: 5s"),
+    ],
+)
 
 
-@rows(INVALID, WRITTEN, AUDIENCES, DELETED, CLAIMS)
+@rows(PASSED, SAME_ISSUER, INVALID, WRITTEN, AUDIENCES, DELETED, CLAIMS)
 def test_rule(row, site):
     row.check(site)
 

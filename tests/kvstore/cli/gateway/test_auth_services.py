@@ -175,9 +175,6 @@ def test_only_harmful_edits_warn(run):
     assert warnings(run, "put", SSO_KEY, SSO.replace("/verify", "/check, timeout: 2s")) == []
     [warning] = warnings(run, "put", SSO_KEY, SSO.replace("service: auth", "service: auht"))
     assert warning.startswith("auth service sso has no instance")
-    sticky = (SITE % "staff").replace("host:", "sticky: 'header:X-User', host:")
-    [warning] = warnings(run, "put", SITE_KEY, sticky)
-    assert warning.startswith("route site reads the client's own x-user")
 
 
 @pytest.mark.parametrize(
