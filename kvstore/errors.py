@@ -277,6 +277,7 @@ class ErrorKind(enum.Enum):
     UNMASKS_SECRET = (Code.FAILED_PRECONDITION, "kvstore: the change would unmask a secret")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")
     MISSING_SLASH = (Code.FAILED_PRECONDITION, "kvstore: the prefix has no trailing slash")
+    SPLITS_FILE = (Code.FAILED_PRECONDITION, "kvstore: the program would not get the file")
     POLICY_NEEDS_FORCE = (Code.FAILED_PRECONDITION, "kvstore: the policy change needs force")
     INVALID_GATEWAY_DOCUMENT = (Code.INVALID_ARGUMENT, "kvstore: invalid gateway document")
     UNINTENDED_ACCESS = (

@@ -23,6 +23,7 @@ _FORCEABLE: Final = (
     ErrorKind.WRONG_TYPE,
     ErrorKind.PARTIAL_UPDATE,
     ErrorKind.MISSING_SLASH,
+    ErrorKind.SPLITS_FILE,
     ErrorKind.UNINTENDED_ACCESS,
 )
 

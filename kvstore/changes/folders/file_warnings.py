@@ -9,12 +9,14 @@ import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from kvstore.changes.errors import conflict, how_to_force
 from kvstore.changes.folders.tree import SETTINGS, is_key_file
 from kvstore.changes.policies import Policies
 from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.types import is_secret_value
+from kvstore.errors import ErrorKind, KvError
+from kvstore.types import ChangeRequest, is_secret_value
 from kvstore.util.quoting import escape_bytes
 
 
@@ -79,6 +81,23 @@ def missed_file_warning(key: bytes, advice: str) -> str:
     return (
         f"this splits the file into one key per value, so it does not update {escape_bytes(key)}, "
         f"which 'kvstore run --dir' delivers; to store the file whole, {advice}"
+    )
+
+
+def split_file_objection(
+    request: ChangeRequest, key: bytes, stored: Collection[bytes], file_layers: tuple[bytes, ...]
+) -> KvError | None:
+    """Object to missing a key if a running program gets files of its kind from the prefix.
+
+    Without such files, the program may read one file per value.
+    """
+    suffix = os.fsencode(Path(os.fsdecode(key)).suffix)
+    if not (suffix and key.startswith(file_layers) and any(it.endswith(suffix) for it in stored)):
+        return None
+    return conflict(
+        ErrorKind.SPLITS_FILE,
+        f"it reads {escape_bytes(key)} whole. Nothing was written; write the file to that key, or "
+        f"its folder to the prefix; to split it anyway, {how_to_force(request)}",
     )
 
 

@@ -10,6 +10,7 @@ from kvstore.changes.folders.file_warnings import (
     folder_warnings,
     missed_file_key,
     missed_file_warning,
+    split_file_objection,
 )
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
@@ -69,6 +70,8 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     objection = (
         None if request.force or keys.compare_only else _missing_slash(request, source, listing)
     )
+    if key and not (objection or request.force or keys.compare_only):
+        objection = split_file_objection(request, key, listing.items, layers)
     return Draft(plan._replace(notices=notices), listing, objection=objection)
 
 

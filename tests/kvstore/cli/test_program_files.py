@@ -44,7 +44,7 @@ def test_single_file_gets_the_command_that_works(folder, db, run, name, format_n
     report(db, b"app/", format_name=format_name)
     write(folder, {name: "rps: 2"})
     code, _, err = run(*command, str(folder / name), "--prefix=app/", "--dry-run")
-    assert code == 0, err
+    assert bool(code) == (format_name == "files"), err
     assert f"does not update app/{name}," in err
     assert "--prune" not in err
     advised = shlex.split(err.partition("run: kvstore ")[2].splitlines()[0])
@@ -59,6 +59,26 @@ def test_folder_with_unrelated_files_is_not_suggested(db, run):
     write(Path(), {"a.yml": "rps: 2", "b.yml": "size: 2", "diary": ""})
     assert "kvstore put app/rules/a.yml < a.yml" in run("apply", "a.yml", *TARGET)[2]
     assert "kvstore put app/b.yml < b.yml" in run("apply", "b.yml", *TARGET)[2]
+
+
+def test_split_file_is_rejected_unless_forced(db, run):
+    db.put("app/a.yml", "rps: 1")
+    report(db, b"app/")
+    write(Path(), {"a.yml": "rps: 2"})
+    code, _, err = run("apply", "a.yml", *TARGET)
+    assert code != 0
+    assert "it reads app/a.yml whole" in err
+    assert db.get("app/rps") is None
+    assert run("apply", "a.yml", *TARGET, "--force")[0] == 0
+    assert db.get("app/rps").text == "2"
+
+
+def test_document_may_add_one_file_per_value(db, run):
+    db.put("app/size", "1")
+    report(db, b"app/")
+    write(Path(), {"a.yml": "rps: 2"})
+    assert run("apply", "a.yml", *TARGET)[0] == 0
+    assert db.get("app/rps").text == "2"
 
 
 def test_document_may_update_one_file_per_value(db, run):
