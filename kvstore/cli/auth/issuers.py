@@ -120,6 +120,10 @@ def set_(
             scopes=" ".join(scopes).split() or None,
         )
         new = replace(new, sign_in=sign_in)
+    # The default audience follows the client, so that the previous client's ID tokens stop working.
+    has_default_audience = old and old.sign_in and old.audiences == [old.sign_in.client_id]
+    if client_id and has_default_audience and not audiences:
+        new = replace(new, audiences=[client_id])
     # Keep the previous signer from signing for a new 'iss' by oversight.
     inherits_keys = not has_new_keys and (new.keys or new.keys_url)
     if old and old.issuer != new.issuer and inherits_keys:

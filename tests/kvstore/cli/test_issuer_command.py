@@ -58,6 +58,21 @@ def test_omitted_settings_are_kept_until_they_are_unset(issuer, run):
     assert "sign_in" not in stored()
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "audiences"),
+    [
+        ("", "", ["new"]),
+        ("--audience api", "", ["api"]),
+        ("", "--audience new --audience old", ["new", "old"]),
+    ],
+)
+def test_default_audience_follows_the_client(issuer, run, first, second, audiences):
+    issuer(f"set id --issuer https://id.test --keys-file keys --client-id old {first}")
+    issuer(f"set id --client-id new {second}")
+    (record,) = json.loads(run("issuer", "get", "id", "-w", "json")[1])["issuers"]
+    assert record["audiences"] == audiences
+
+
 def test_mapping_on_a_branch_alone_is_rejected(issuer, run):
     run("role", "add", "web")
     issuer(
