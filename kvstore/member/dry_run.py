@@ -17,7 +17,7 @@ from kvstore.errors import ConfigError, LostStateError
 from kvstore.member.config import tls_ports
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.daemon import CallRecorder, real_environment
-from kvstore.member.listener_checks import check_peer_ports, client_warnings, listen_warnings
+from kvstore.member.listener_checks import check_peer_ports, client_warnings, listen_errors
 from kvstore.member.node.auth_worker import new_tokens
 from kvstore.member.node.backup.live_directory import READ_ERRORS, read_administration
 from kvstore.member.node.backup.quorum_recovery import examine, plan_start
@@ -53,9 +53,7 @@ async def startup_errors(config: ServerConfig, data_directories: Mapping[str, st
         partial(check_overridden_data, config, environment, data_directories),
         partial(_check_data, config, environment),
     ]
-    for warning in listen_warnings(config):
-        log.warning("%s", warning)
-    errors = []
+    errors = list(listen_errors(config))
     for check in checks:
         try:
             check()

@@ -1,13 +1,15 @@
 """The checks of ``serve --dry-run`` for the member's addresses and its server certificate.
 
-Most findings are only warnings: the dry run may be on another machine, and clients may use other
-names or CAs than the member knows.
+The findings about clients are only warnings, because they may use other names or CAs than the
+member knows.
 """
 
 import itertools
+import logging
 import ssl
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
+from pathlib import Path
 
 import msgspec
 
@@ -19,6 +21,8 @@ from kvstore.shared.http.sockets import check_socket_file, check_tcp
 from kvstore.shared.http.tls.contexts import server_context
 from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.util.revocations import GENERATED_CA
+
+log = logging.getLogger("kvstore.server")
 
 
 def check_peer_ports(config: ServerConfig) -> None:
@@ -49,7 +53,7 @@ def _fixed_addresses(urls: Iterable[str]) -> list[tuple[str, int]]:
     return [(host, port) for host, port in addresses if port != 0]
 
 
-def listen_warnings(config: ServerConfig) -> Iterator[str]:
+def listen_errors(config: ServerConfig) -> Iterator[str]:
     """Report the URLs on which the member could not listen, even if their ports were free."""
     addresses: list[tuple[str, int]] = []
     for flag, urls in (
@@ -59,7 +63,11 @@ def listen_warnings(config: ServerConfig) -> Iterator[str]:
         ("--listen-peer-urls", config.listen_peer_urls),
     ):
         for url in urls:
-            if reason := _listen_error(url):
+            path = socket_path(url)
+            if path is not None and not Path(path).parent.exists():
+                # This is no error, because a service manager may create it at each start.
+                log.warning("%s: the directory of %s must exist when the member starts", flag, url)
+            elif reason := _listen_error(url):
                 yield (
                     f"{flag}: cannot listen on {url} ({reason}), so the member would not start "
                     "here; use an address of this machine that its user may open"

@@ -128,21 +128,21 @@ def test_certificate_must_work(check: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "warning"),
+    ("flags", "expected_code", "message"),
     [
-        ("--listen-client-urls=http://192.0.2.1:0", "cannot listen on http://192.0.2.1:0"),
-        ("--listen-metrics-urls=unix:///missing/socket", "not a writable directory"),
-        ("--listen-metrics-urls=unix://key", "is not a socket"),
-        (f"--listen-metrics-urls=unix://{'x' * 108}", "too long"),
-        ("--listen-client-urls=http://0.0.0.0:1,http://127.0.0.1:1", "port 1 twice"),
-        ("--listen-metrics-urls=http://localhost:2379", "port 2379 twice"),
-        ("--advertise-client-urls=https://localhost:2379", "use the same scheme"),
+        ("--listen-client-urls=http://192.0.2.1:0", 1, "cannot listen on http://192.0.2.1:0"),
+        ("--listen-metrics-urls=unix://key", 1, "is not a socket"),
+        (f"--listen-metrics-urls=unix://{'x' * 108}", 1, "too long"),
+        ("--listen-client-urls=http://0.0.0.0:1,http://127.0.0.1:1", 1, "port 1 twice"),
+        ("--listen-metrics-urls=http://localhost:2379", 1, "port 2379 twice"),
+        ("--listen-metrics-urls=unix:///missing/socket", 0, "must exist when the member starts"),
+        ("--advertise-client-urls=https://localhost:2379", 0, "use the same scheme"),
     ],
 )
-def test_unusable_address_is_a_warning(check: Run, flags: str, warning: str) -> None:
+def test_unusable_address(check: Run, flags: str, expected_code: int, message: str) -> None:
     code, _, err = check(flags)
-    assert code == 0, err
-    assert warning in err
+    assert code == expected_code, err
+    assert message in err
 
 
 def test_occupied_addresses_and_a_proxy_are_no_findings(check: Run) -> None:
