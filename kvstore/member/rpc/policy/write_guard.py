@@ -31,6 +31,7 @@ from kvstore.store.mvcc.validation import request_cost
 from kvstore.store.mvcc.value_types import current_hint
 
 type _Operation = t.PutRequest | t.DeleteRangeRequest
+_GATEWAY: Final = b"gateway/"
 _GATEWAY_STATUS: Final = b"gateway/members/"
 """Running gateways publish their status here, without messages."""
 _GENERATED_LEASE: Final = re.compile(rb"[0-9a-f]{8,16}")
@@ -277,12 +278,23 @@ def values_to_validate(
         # Approximate: puts under other policies in the same transaction count too.
         cost += request_cost(operation) + (hint_bytes(hints[key]) if key in hints else 0)
         full = policies.over_quota(key, cost)
-        if full is not None:
+        if full is not None and not _may_revoke(store, full, operation):
             raise quota_exceeded(policies, full, key, cost)
         if checks_values(policy) and not operation.ignore_value:
             hint = hints.get(key, current_hint(store, key))
             values.append(Value(policy, key, operation.value, hint, stored_file(store, key)))
     return values
+
+
+def _may_revoke(store: Store, full: t.Policy, put: t.PutRequest) -> bool:
+    """Return whether a put may exceed a quota because it shortens a gateway document.
+
+    A full quota must not keep a leaked credential valid. Twice the quota still bounds the history.
+    """
+    stored = store.get(put.key) if put.key.startswith(_GATEWAY) else None
+    if stored is None or put.ignore_value or len(put.value) >= len(stored.value):
+        return False
+    return store.policies.size_of(full.prefix) < 2 * full.quota_bytes
 
 
 def stored_file(store: Store, key: bytes) -> bytes:

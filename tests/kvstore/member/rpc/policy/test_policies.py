@@ -201,6 +201,19 @@ async def test_quota_rejects_puts_but_not_deletes(cluster: Cluster) -> None:
 
 
 @scenario()
+async def test_quota_lets_a_gateway_document_shrink(cluster: Cluster) -> None:
+    host, key = await cluster.wait_leader(), b"gateway/consumers/ada"
+    await set_policy(host, t.Policy(b"gateway/", quota_bytes=3000))
+    await host.put(key, b"x" * 2500)
+    same_size = await rejection(host, "put", t.PutRequest(key, b"y" * 2500))
+    assert ErrorKind.PREFIX_QUOTA_EXCEEDED.matches(same_size)
+    await host.put(key, b"x" * 2400)
+    await host.put(key, b"x" * 2300)
+    beyond_twice = await rejection(host, "put", t.PutRequest(key, b"x" * 2200))
+    assert ErrorKind.PREFIX_QUOTA_EXCEEDED.matches(beyond_twice)
+
+
+@scenario()
 async def test_users_learn_only_about_their_own_keys(cluster: Cluster) -> None:
     host = await cluster.wait_leader()
     await add_user(host, "ada", (READWRITE, b"shop/", b"shop0"))
