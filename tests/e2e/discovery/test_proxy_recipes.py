@@ -76,7 +76,9 @@ class Site:
         self._programs.append(program)
         return program
 
-    def start_rendered(self, proxy: str, instances: list[Mapping[str, object]]) -> None:
+    def start_rendered(
+        self, proxy: str, instances: list[Mapping[str, object]], ca_file: str = ""
+    ) -> None:
         directory = self._directory
         # Before rendering, because an instance's random port may contain the same digits.
         template = blocks(proxy)[0].replace(":8099", f":{self._other_port}")
@@ -84,7 +86,10 @@ class Site:
         values = {
             b"services/web/%d" % n: json.dumps(each).encode() for n, each in enumerate(instances)
         }
-        text = Template(path).render({b"port": b"127.0.0.1:%d" % self.port}, values).decode()
+        keys = {b"port": b"127.0.0.1:%d" % self.port}
+        if ca_file:
+            keys[b"tls/ca-file"] = ca_file.encode()
+        text = Template(path).render(keys, values).decode()
         if proxy == "HAProxy":
             path.write_text(text.replace("bind :", "bind "))
             self.start("haproxy", "-db", "-f", str(path))
@@ -173,15 +178,43 @@ def test_proxy_keeps_weights_headers_and_websockets(
             assert stream.readline() == b"hello\n"
 
 
+def tls_as(authority: Authority, host: str) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.pair(host, hosts=[host]))
+    return context
+
+
+@pytest.mark.parametrize(("host", "is_trusted"), [("web", False), ("other", True)])
+@pytest.mark.parametrize("proxy", ["nginx", "HAProxy"])
+def test_wrong_certificate_gets_no_request(
+    site: Site, tmp_path: Path, proxy: str, host: str, is_trusted: bool
+) -> None:
+    authority = Authority(tmp_path)
+    address = f"https://127.0.0.1:{site.serve(tls_as(authority, host))}"
+    site.start_rendered(proxy, [{"address": address}], authority.file if is_trusted else "")
+
+    def status() -> int:
+        with site.connect() as connection, suppress(OSError):
+            connection.request("GET", "/")
+            return connection.getresponse().status
+        return 0
+
+    assert wait_for("the proxy responds", status, READY_SECONDS) in (502, 503)
+
+
 @pytest.mark.parametrize("is_mixed", [False, True])
 @pytest.mark.parametrize("proxy", ["nginx", "HAProxy"])
 def test_instances_with_tls_fail_no_request(
     site: Site, tmp_path: Path, proxy: str, is_mixed: bool
 ) -> None:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*Authority(tmp_path).pair("server"))
-    ports = {"https": site.serve(context)} | ({"http": site.serve()} if is_mixed else {})
-    site.start_rendered(proxy, [{"address": f"{k}://127.0.0.1:{v}"} for k, v in ports.items()])
+    authority = Authority(tmp_path)
+    ports = {"https": site.serve(tls_as(authority, "web"))} | (
+        {"http": site.serve()} if is_mixed else {}
+    )
+    instances: list[Mapping[str, object]] = [
+        {"address": f"{k}://127.0.0.1:{v}"} for k, v in ports.items()
+    ]
+    site.start_rendered(proxy, instances, authority.file)
     site.wait_serving()
     expected = {ports["http"]} if is_mixed and proxy == "nginx" else set(ports.values())
     assert {site.get()["port"] for _ in range(10)} == expected
