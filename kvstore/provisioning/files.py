@@ -8,8 +8,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import yaml
-
 from kvstore.atomic_file import replace_file
 from kvstore.documents.yaml_output import yaml_text
 from kvstore.errors import ConfigError
@@ -25,6 +23,7 @@ MEMBER_FILE: Final = "kvstore.yaml"
 SERVER_FILE: Final = "server.pem"
 PEER_FILE: Final = "peer.pem"
 KEY_FILE: Final = "encryption.key"
+DATA_DIRECTORY: Final = "data"
 CLIENTS: Final = "clients"
 CLIENT_FILE: Final = "client.pem"
 CLIENT_CONFIG_FILE: Final = "client.yaml"
@@ -33,6 +32,16 @@ RETENTION_SETTINGS: Final = {"auto-compaction-retention": "24h"}
 NEW_CLUSTER_COMPACTION: Final = {**RETENTION_SETTINGS, "auto-compaction-near-quota": True}
 LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "::1")
 """They let clients connect through a tunnel or a published container port."""
+TLS_SETTINGS: Final = {
+    "client-transport-security": {"cert-file": SERVER_FILE, "key-file": SERVER_FILE},
+    "peer-transport-security": {
+        "cert-file": PEER_FILE,
+        "key-file": PEER_FILE,
+        "trusted-ca-file": CA_FILE,
+        "client-cert-auth": True,
+        "allowed-cn": PEER_NAME,
+    },
+}
 CLIENT_CERT_SETTINGS: Final = {
     "trusted-ca-file": CA_FILE,
     "client-cert-auth": True,
@@ -45,14 +54,14 @@ class MemberOptions(NamedTuple):
 
     Attributes:
         names: Additional names for the server certificate.
-        compaction: The ``auto-compaction-…`` settings.
+        settings: Further settings, which override the defaults of ``init``.
     """
 
     days: int
     names: Sequence[str]
     encrypt: bool
     client_certs: bool
-    compaction: Mapping[str, object]
+    settings: Mapping[str, object]
 
 
 def member_files(
@@ -70,28 +79,20 @@ def member_files(
     settings = {
         RELATIVE_PATHS: True,
         "name": member.name,
-        "data-dir": "data",
+        "data-dir": DATA_DIRECTORY,
         "listen-client-urls": member.listen_url(member.client_port),
         "advertise-client-urls": member.url(member.client_port),
         "listen-peer-urls": member.listen_url(member.peer_port),
         "initial-advertise-peer-urls": member.url(member.peer_port),
         **cluster,
-        **options.compaction,
         # Standard output, because journald and container runtimes limit its size.
         "audit-log": "-",
         "audit-log-writes": False,
-        "client-transport-security": {"cert-file": SERVER_FILE, "key-file": SERVER_FILE},
-        "peer-transport-security": {
-            "cert-file": PEER_FILE,
-            "key-file": PEER_FILE,
-            "trusted-ca-file": CA_FILE,
-            "client-cert-auth": True,
-            "allowed-cn": PEER_NAME,
-        },
+        **(CLIENT_CERT_SETTINGS if options.client_certs else {}),
+        **options.settings,
+        **TLS_SETTINGS,
     }
     key: dict[Path, bytes] = {}
-    if options.client_certs:
-        settings |= CLIENT_CERT_SETTINGS
     if options.encrypt:
         settings["encryption-key-file"] = KEY_FILE
         keys = (secrets.token_bytes(KEY_BYTES), *former_keys)
@@ -119,24 +120,6 @@ def has_setting(directory: Path, name: str) -> bool:
     """Return whether a member folder in this directory has a top-level setting."""
     members = directory.glob(f"*/{MEMBER_FILE}")
     return any(f"\n{name}:".encode() in path.read_bytes() for path in members)
-
-
-def compaction_settings(directory: Path) -> Mapping[str, object]:
-    """Return the ``auto-compaction-…`` settings of the first member folder in this directory.
-
-    Compaction cannot be undone, so a new member must not compact more than the others.
-
-    Raises:
-        ConfigError: The member's file is not valid YAML.
-    """
-    path = min(directory.glob(f"*/{MEMBER_FILE}"), default=None)
-    if path is None:
-        return RETENTION_SETTINGS
-    try:
-        settings = dict(yaml.safe_load(path.read_bytes()))
-    except (yaml.YAMLError, TypeError, ValueError) as error:
-        raise ConfigError(f"{path} is not a YAML mapping; correct it") from error
-    return {name: settings[name] for name in settings if str(name).startswith("auto-compaction-")}
 
 
 def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> bytes:

@@ -30,11 +30,13 @@ from kvstore.provisioning import (
 )
 from kvstore.provisioning.addresses import (
     SYNTAX,
+    MemberAddress,
     check_name,
     is_member_address,
     parse_members,
     parse_names,
 )
+from kvstore.provisioning.inheritance import inherited_settings
 from kvstore.provisioning.joining import JoiningMember
 from kvstore.provisioning.ledger import LEDGER_FILE, Ledger, client_holder, is_client
 from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
@@ -208,7 +210,8 @@ def cluster(
         if folder.exists():
             raise ConfigError(f"{folder} already exists; nothing was changed")
         keys = member_folders.former_keys(source, member.url(member.peer_port)) if source else []
-        contents |= files.member_files(folder, member, authority, options, settings, keys)
+        own = _inheriting(options, source, member.name, member) if source else options
+        contents |= files.member_files(folder, member, authority, own, settings, keys)
     with files.creating(contents):
         git_ignore.create(directory, (*_OWN_NAMES, *(member.name for member in members)))
     folders = [directory / member.name for member in members]
@@ -277,7 +280,7 @@ def member(
     """Write a new member's folder, and add it to the running cluster as a learner.
 
     If the cluster is already waiting for a member at this address, only the folder is written.
-    It also gets the --tls-san, --encrypt and --client-certs of the other folders in DIR.
+    It also gets the --tls-san, --encrypt, --client-certs and settings of the other folders in DIR.
 
     With --replace, the old member's certificates are revoked, and the name and address may stay
     the same. If the command is interrupted, run it again.
@@ -285,6 +288,7 @@ def member(
     [parsed] = parse_members([address])
     authority, folder = Authority.load(directory), _member_folder(directory, parsed.name)
     options = _member_options(directory, days or Ledger.load(directory).days(), names, **switches)
+    options = _inheriting(options, directory, old_name or parsed.name, parsed)
     instructions = (
         f"Copy {folder} to its machine, and start it there:\n"
         f"  kvstore serve {_config_option(folder)}"
@@ -568,8 +572,20 @@ def _member_options(
         hosts += rotation.additional_names(source, Authority.load(source))
         encrypt = encrypt or files.has_setting(source, "encryption-key-file")
         client_certs = client_certs or files.has_setting(source, "client-cert-optional")
-    compaction = files.compaction_settings(source) if source else files.NEW_CLUSTER_COMPACTION
-    return files.MemberOptions(days, hosts, encrypt, client_certs, compaction)
+    return files.MemberOptions(days, hosts, encrypt, client_certs, files.NEW_CLUSTER_COMPACTION)
+
+
+def _inheriting(
+    options: files.MemberOptions, source: Path, predecessor: str, member: MemberAddress
+) -> files.MemberOptions:
+    """Add the settings that a member takes from the folders in ``source``."""
+    settings, omitted = inherited_settings(source, predecessor, member.host)
+    if omitted:
+        print(
+            f"These settings are specific to a machine, so set them in the {files.MEMBER_FILE} of "
+            f"{member.name} if it needs them: {', '.join(omitted)}."
+        )
+    return options._replace(settings=settings)
 
 
 @init.command("reset-password")

@@ -102,6 +102,47 @@ def test_new_member_compacts_like_the_others(run, fake, prod, removed, added, re
     assert config.auto_compaction_near_quota is is_early
 
 
+@pytest.fixture
+def edited(prod):
+    for number in (1, 2):
+        path = prod / f"n{number}/kvstore.yaml"
+        text = path.read_text().replace("client-cert-optional: true", "client-cert-optional: false")
+        path.write_text(
+            f"{text}\nquota-backend-bytes: 8000000000\nleader-priority: {number}\n"
+            f"listen-metrics-urls: https://10.0.0.{number}:2381\n"
+        )
+    return prod
+
+
+def test_new_member_gets_the_settings_that_all_others_share(run, fake, edited):
+    fake.responses["member_list"] = MemberListResponse()
+    fake.responses["member_add"] = MemberAddResponse(member=Member(ID=3))
+    code, output, _ = run("init", "member", str(edited), "n3=10.0.0.3")
+    assert code == 0
+    assert b"if it needs them: leader-priority, listen-metrics-urls.\n" in output
+    config = config_of(edited / "n3")
+    assert config.quota_backend_bytes == 8_000_000_000
+    assert not config.client_tls.is_certificate_optional
+    assert (config.name, config.leader_priority, config.listen_metrics_urls) == ("n3", 0, ())
+
+
+def test_moved_member_keeps_its_own_settings(run, edited, tmp_path):
+    moved = tmp_path / "moved"
+    code, output, _ = run("init", str(moved), f"--from={edited}", "n1=10.0.0.1", "n2=10.1.0.2")
+    assert code == 0
+    assert output.count(b"if it needs them") == 1
+    assert b"of n2 if it needs them: listen-metrics-urls.\n" in output
+    first, second = config_of(moved / "n1"), config_of(moved / "n2")
+    assert (first.leader_priority, first.listen_metrics_urls) == (1, ("https://10.0.0.1:2381",))
+    assert (second.leader_priority, second.listen_metrics_urls) == (2, ())
+
+
+def test_unedited_folders_leave_nothing_to_repeat(run, prod, tmp_path):
+    code, output, _ = run("init", str(tmp_path / "moved"), f"--from={prod}", "a=10.1.0.1")
+    assert code == 0
+    assert b"if it needs them" not in output
+
+
 def test_client_certificate_cannot_have_a_members_name(run, prod):
     code, _, error = run("init", "client", str(prod), "kvstore-peer", "--cert")
     assert (code, "reserved" in error) == (2, True)
