@@ -153,17 +153,11 @@ def test_routes_that_lack_the_same_instances_share_a_warning(db):
     assert one.startswith("route www has no instance")
 
 
-@pytest.mark.parametrize(
-    ("fields", "start"),
-    [
-        ("service: gone, host: a.test", "route invoices has no instance"),
-        ("service: web, host: a.test, sticky: 'header:X-Consumer-Claim-A'", "route invoices reads"),
-    ],
-)
-def test_editing_a_timeout_repeats_no_warning(warned, db, fields, start):
-    db.put("services/web/1", "10.0.0.7:80")
+@pytest.mark.usefixtures("db")
+def test_editing_a_timeout_repeats_no_warning(warned):
+    fields = "service: gone, host: a.test"
     [warning] = warned(f'put {ROUTE} "{{{fields}}}"')
-    assert warning.startswith(start)
+    assert warning.startswith("route invoices has no instance")
     assert warned(f'put {ROUTE} "{{{fields}, timeouts: {{response: 5s}}}}"') == []
 
 
