@@ -1,5 +1,6 @@
 """The resolver, and the clients that connect through it."""
 
+import asyncio
 import contextlib
 import os
 import socket
@@ -19,6 +20,7 @@ from kvstore.shared.http.blocking_client import BlockingHttpConnection
 from kvstore.shared.http.client import Pool
 from kvstore.shared.http.exchange import exchange
 from kvstore.shared.http.head_parser import HeadCache
+from kvstore.shared.http.write_coalescing import Batching
 from kvstore.shared.issuers.jwks_fetch import fetch_keys
 
 ONE, TWO, CLOSED = "127.0.0.1", "127.0.0.2", "127.0.0.3"
@@ -198,7 +200,9 @@ async def test_one_read_fails_over_between_addresses(names, servers, transport):
 async def test_pools_probes_and_fetches_use_the_resolver(names, servers):
     port = servers[0].server_address[1]
     with (
-        contextlib.closing(Pool("web.test", port, HeadCache())) as pool,
+        contextlib.closing(
+            Pool("web.test", port, HeadCache(), Batching(asyncio.get_running_loop().call_soon))
+        ) as pool,
         contextlib.closing(BlockingHttpConnection("web.test", port, 30)) as blocking,
     ):
         for server in servers:

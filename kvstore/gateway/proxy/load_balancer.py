@@ -51,6 +51,7 @@ from kvstore.shared.http.head_parser import HeadCache, Request, ResponseHead
 from kvstore.shared.http.server_state import READING_SECONDS
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.shared.http.write_coalescing import Batching
 from kvstore.types.load_options import ignored_options, slow_start_seconds
 from kvstore.types.service_health import passing_statuses
 from kvstore.util.time_slicing import ClockBudget
@@ -103,6 +104,7 @@ class InstanceState:
         instance: ServiceInstance,
         http2: Connections,
         head_cache: HeadCache[ResponseHead],
+        batching: Batching,
         tls: OutgoingTls,
         rest: Rest,
     ) -> None:
@@ -110,7 +112,7 @@ class InstanceState:
         name = instance.tls_name
         options = partial(tls.options, name) if name else None
         self.instance = instance
-        self._new_pools = partial(_pools, host.strip("[]"), http2, head_cache, options)
+        self._new_pools = partial(_pools, host.strip("[]"), http2, head_cache, batching, options)
         self.pool, self._http2 = self._new_pools(int(port))
         self._check_pools = self.pool, self._http2
         self.health = Health.PASSING
@@ -414,6 +416,7 @@ class LoadBalancer:
         budget = ClockBudget(loop.time, READING_SECONDS)
         self._http2 = Connections(HTTP2_LIMITS, StreamCounters(), loop, budget)
         self._head_cache: HeadCache[ResponseHead] = HeadCache()
+        self._batching = Batching(loop.call_soon)
         self._by_key: dict[bytes, InstanceState] = {}
         self._responses: WeakValueDictionary[str, Responses] = WeakValueDictionary()
         """By service, for as long as one of its instances has a state."""
@@ -436,7 +439,7 @@ class LoadBalancer:
             schedule = TrialSchedule(self.trials, instance)
             rest = Rest(responses, schedule, partial(self._needs_evidence, instance))
             state = self._by_key[key] = InstanceState(
-                instance, self._http2, self._head_cache, self.tls, rest
+                instance, self._http2, self._head_cache, self._batching, self.tls, rest
             )
         elif state.instance is not instance:
             state.instance, state.limit = instance, limit_of(instance)
@@ -624,10 +627,11 @@ def _pools(
     host: str,
     http2: Connections,
     head_cache: HeadCache[ResponseHead],
+    batching: Batching,
     tls: TlsOptions | None,
     port: int,
 ) -> tuple[Pool, Http2Pool]:
-    return Pool(host, port, head_cache, tls), Http2Pool(host, port, http2, tls)
+    return Pool(host, port, head_cache, batching, tls), Http2Pool(host, port, http2, tls)
 
 
 def _key(instance: ServiceInstance) -> bytes:

@@ -30,6 +30,7 @@ from kvstore.shared.http.liveness import VANISHED, LivenessMonitor
 from kvstore.shared.http.reset import reset_on_close
 from kvstore.shared.http.tls.contexts import reason
 from kvstore.shared.http.tls.transport import create_connection
+from kvstore.shared.http.write_coalescing import Batching
 
 IDLE_SECONDS_SAFE: Final = 1.0
 """Half of the shortest common keep-alive timeout, which is gunicorn's."""
@@ -251,7 +252,12 @@ class ClientConnection(asyncio.Protocol):
             first = chunk(first) + (LAST_CHUNK if is_whole else b"")
         elif length:
             lines = b"Content-Length: %d\r\n" % length
-        self.transport.write(b"%b%b\r\n%b" % (head, lines, first))
+        data = b"%b%b\r\n%b" % (head, lines, first)
+        if is_whole:
+            self._pool.batching.write(self.transport, data)
+        else:
+            # The rest of the body must not overtake a held head.
+            self.transport.write(data)
 
     def write(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Send more of the request body. Trailers are dropped unless the body is chunked."""
@@ -296,6 +302,7 @@ class ClientConnection(asyncio.Protocol):
         assert self.transport is not None, "the connection awaits a response"
         self._drop_receiver()
         self._abandoned = asyncio.Event()
+        self._pool.batching.flush()
         if self.transport.can_write_eof() and not self.transport.is_closing():
             # After a reset, the next read fails too, and closes the connection.
             with contextlib.suppress(OSError):
@@ -466,14 +473,21 @@ class Pool:
         host: A host name or IP address.
         port: The port.
         heads: A cache of parsed response heads, shared between pools.
+        batching: Sends the complete requests of one loop iteration together, for all pools.
         tls: The TLS options, or None for plain connections.
     """
 
     def __init__(
-        self, host: str, port: int, heads: HeadCache[ResponseHead], tls: TlsOptions | None = None
+        self,
+        host: str,
+        port: int,
+        heads: HeadCache[ResponseHead],
+        batching: Batching,
+        tls: TlsOptions | None = None,
     ) -> None:
         self.host = host
         self.port = port
+        self.batching = batching
         self._idle: list[ClientConnection] = []
         self._reserved: list[ClientConnection] = []
         """The idle connections that await the next step of their owners' logins, oldest first."""

@@ -4,6 +4,8 @@ Applying a batch of writes or finishing a round of reads produces many responses
 client. Sent one by one, each would wake that client separately, which costs more than producing the
 response. So responses are held until the iteration ends. If the previous iteration had only one
 response, the first is sent immediately.
+
+The gateway holds its requests to instances in the same way, and for the same reason.
 """
 
 from asyncio import Transport
