@@ -61,6 +61,7 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
         table_number: The table for which the decision holds, or 0 if it cannot be reused.
         lines: The header lines to forward.
         authenticator: The authenticator, if its result is reusable; None to authenticate again.
+        may_expire: Whether that result depends on the time, so that each reuse must confirm it.
         edits: The changes to the response headers, or None.
         has_password: Whether ``lines`` omit Basic credentials that have a consumer's name.
         overridden: The identity headers that even a trusted proxy cannot send.
@@ -71,6 +72,7 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     consumer: Consumer | None
     lines: bytes
     authenticator: Authenticator | None
+    may_expire: bool
     edits: HeaderEdits | None
     has_password: bool
     overridden: frozenset[bytes]
@@ -135,6 +137,7 @@ class Proxy:
             isinstance(cached, _CachedHead)
             and cached.authenticator is self._registry.consumers
             and cached.table_number == self._table_number
+            and not cached.may_expire
             and not exchange.peer.certificate
         ):
             # Fast path: the head is cached, and nothing it depends on has changed.
@@ -284,13 +287,20 @@ class Proxy:
         request = relay.request
         if request.template is None:
             return False
-        similar = self._similar.get(_similarity(request, decision))
+        key, consumers = _similarity(request, decision), self._registry.consumers
+        similar = self._similar.get(key)
         if (
             similar is None
-            or similar.authenticator is not self._registry.consumers
+            or similar.authenticator is not consumers
             or relay.client.peer.certificate
         ):
             return False
+        if similar.may_expire:
+            is_open = decision.policy.rules is None
+            consumer = consumers.identify(request.head, (), relay.began_ns / 1e9, is_open=is_open)
+            if consumer is not similar.consumer:
+                del self._similar[key]
+                return False
         relay.service, relay.route, relay.edits = decision.service, decision.route, similar.edits
         if similar.consumer is not None:
             relay.consumer = similar.consumer.name
@@ -388,7 +398,7 @@ class Proxy:
             and page is None
             and not relay.client.peer.certificate
             and not (consumer is not None and consumer.is_ambient)
-            and consumers.is_cacheable
+            and (consumers.is_cacheable or not decision.policy.has_auth_service)
         )
         policy = decision.policy
         cached = _CachedHead(
@@ -397,6 +407,7 @@ class Proxy:
             consumer,
             lines,
             consumers if is_cacheable else None,
+            not consumers.is_cacheable,
             relay.edits,
             has_password,
             policy.without if admission is None else policy.without | policy.passed,

@@ -5,10 +5,12 @@ import json
 import pytest
 
 from kvstore.gateway.auth.api_keys import hash_of_key
+from kvstore.gateway.auth.authenticator import Authenticator
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import handler
 from kvstore.shared.http.head_templates import ID_HEADERS
 from tests.kvstore.gateway.auth.consumers import KEY
+from tests.kvstore.gateway.auth.support import NOW, issuer, token
 from tests.kvstore.gateway.routing.support import ALLOW
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 
@@ -75,6 +77,24 @@ async def test_similar_request_is_rejected_after_revocation() -> None:
             assert b"x-consumer: ada" in await get(front, path, f"X-API-Key: {KEY}")
         front.registry.apply({b"gateway/consumers/ada": None})
         assert await status(front, "/3", f"X-API-Key: {KEY}") == 401
+
+
+@pytest.mark.parametrize("paths", [("/1", "/1", "/1"), ("/1", "/2", "/3")])
+@pytest.mark.parametrize(("rules", "later_status"), [("allow: {consumers: ['*']}", 401), ("", 200)])
+async def test_token_stops_identifying_identical_and_similar_requests_when_it_expires(
+    paths: tuple[str, ...], rules: str, later_status: int
+) -> None:
+    header = f"Authorization: Bearer {token(exp=NOW + 5).decode()}"
+    async with gateway(await FakeInstance(echo_request).start()) as front:
+        set_routes(front, site=f"path: /*\n{rules}")
+        front.registry.consumers = Authenticator((), [issuer(leeway="1s")])
+        for path in paths:
+            assert b"x-consumer: " in await get(front, path, header)
+        front.dispatcher.wall_clock = lambda: int((NOW + 6) * 1e9)
+        for path in paths:
+            response = await get(front, path, header)
+            assert int(response.split()[1]) == later_status
+            assert b"x-consumer: " not in response
 
 
 async def test_similar_requests_count_toward_the_rate_limit() -> None:
