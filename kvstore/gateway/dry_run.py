@@ -170,7 +170,8 @@ def authenticate(
 
     Issuer keys are not fetched.
     """
-    valid = {key: value for key, value in stored.items() if not key.startswith(SERVICES)}
+    prefixes = CONSUMERS.encode(), ISSUERS.encode()
+    valid = {key: value for key, value in stored.items() if key.startswith(prefixes)}
     invalid = {key: valid.pop(key) for key in document_errors(valid)}
     names = {key.decode(errors="replace"): value for key, value in valid.items()}
     passwords = PasswordCache()
