@@ -168,10 +168,7 @@ class RestDocumentReads(Handlers):
             return await self._explain(query, caller)
         if query.stored:
             return await self._documents.stored(query.prefix, query.format, caller)
-        is_position = query.wait or query.digest or query.instance
-        if query.time or (
-            query.revision and not is_position and request.header("If-None-Match") is None
-        ):
+        if query.time or (query.revision and not _is_position(request, query)):
             return await self._get_past(query, caller)
         get = self._get_document if query.format else self._get_view
         if query.wait:
@@ -246,6 +243,12 @@ class RestDocumentReads(Handlers):
         read = t.ConfigViewRequest(reporter, query.revision, "", _wait_ms(request, query))
         tags = request.header("If-None-Match")
         return await self._documents.get(read, format_name, tags, caller, optional=optional)
+
+
+def _is_position(request: RestRequest, query: _ConfigQuery) -> bool:
+    """Return whether ``revision`` is that of the previous response, and not one to read."""
+    has_tags = request.header("If-None-Match") is not None
+    return bool(query.wait or query.digest or query.instance or has_tags)
 
 
 def _wait_ms(request: RestRequest, query: _ConfigQuery) -> int:

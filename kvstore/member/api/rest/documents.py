@@ -3,7 +3,7 @@
 import hashlib
 import math
 from collections.abc import AsyncGenerator, Hashable, Iterator, Sequence
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from itertools import chain
 from typing import Final
 from urllib.parse import quote
@@ -87,6 +87,7 @@ def _separator(value: bytes, what: str) -> str:
 ENV_SEPARATOR: Final = Syntax(_separator, {"type": "string", "enum": [*SEPARATORS]})
 
 
+@cache
 def separated_format(format_name: str, separator: str) -> str:
     """Combine ``format`` with ``env_separator``. Raises ``KvError`` unless it has variables."""
     if separator and format_name not in VARIABLE_FORMATS:
@@ -311,9 +312,7 @@ class RestDocuments:
         if document is None:
             document = await self._build(read, view, name, source, caller)
         revision = view.revision if document.problem is None else None
-        # Members copy their readers from each other, and the previous release lacks ``dotnet``.
-        known_format = "json" if format_name == DOTNET else split_separator(format_name)[0]
-        self.remember(caller, (prefixes, known_format, not optional), revision)
+        self.remember(caller, (prefixes, _known_format(format_name), not optional), revision)
         return view, document
 
     def remember(self, caller: CallContext, selection: Selection, revision: int | None) -> None:
@@ -393,9 +392,18 @@ def _document_response(
         )
     if is_current:
         return unchanged(revision, head)
-    head += READ_HEAD + as_of(revision)
-    head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[split_separator(format_name)[0]] + NO_SNIFF
-    return _response(document.body, head)
+    return _response(document.body, head + READ_HEAD + as_of(revision) + _type_lines(format_name))
+
+
+@cache
+def _type_lines(format_name: str) -> bytes:
+    return b"Content-Type: %b\r\n" % _MEDIA_TYPES[split_separator(format_name)[0]] + NO_SNIFF
+
+
+@cache
+def _known_format(format_name: str) -> str:
+    # Members copy their readers from each other, and the previous release lacks ``dotnet``.
+    return "json" if format_name == DOTNET else split_separator(format_name)[0]
 
 
 def _current_policies(

@@ -91,8 +91,10 @@ class Usage:
         """Count calls, under the prefixes of ``key`` if they have one."""
         self.clients.add(client, tally)
         if key is not None:
-            for depth, table in enumerate(self.prefixes, 1):
-                table.add(prefix_of(key, depth), tally)
+            end = 0
+            for table in self.prefixes:
+                end = _next_level(key, end)
+                table.add(key[:end], tally)
 
     def advance(self, now: float) -> None:
         """Drop the periods that have ended."""
@@ -110,11 +112,13 @@ def prefix_of(key: bytes, depth: int) -> bytes:
     """Return a key up to its ``depth``-th or last slash, not counting a leading one."""
     end = 0
     for _ in range(depth):
-        slash = key.find(b"/", end or 1, PREFIX_BYTES_MAX)
-        if slash < 0:
-            break
-        end = slash + 1
+        end = _next_level(key, end)
     return key[:end]
+
+
+def _next_level(key: bytes, end: int) -> int:
+    """Return the position after the next slash, or ``end`` if there is none."""
+    return key.find(b"/", end or 1, PREFIX_BYTES_MAX) + 1 or end
 
 
 def largest_prefixes(
