@@ -273,6 +273,7 @@ class ErrorKind(enum.Enum):
     KEYS_CHANGED = (Code.ABORTED, "kvstore: concurrent change")
     DELETES_MOST = (Code.FAILED_PRECONDITION, "kvstore: the upload would delete most properties")
     BREAKS_READER = (Code.FAILED_PRECONDITION, "kvstore: the change would break a reader")
+    EMPTIES_LAYER = (Code.FAILED_PRECONDITION, "kvstore: the prune would empty a reader's layer")
     WRONG_TYPE = (Code.FAILED_PRECONDITION, "kvstore: the value does not fit its key's type")
     UNMASKS_SECRET = (Code.FAILED_PRECONDITION, "kvstore: the change would unmask a secret")
     PARTIAL_UPDATE = (Code.FAILED_PRECONDITION, "kvstore: readers would see half of the change")

@@ -1,6 +1,6 @@
 """A source's plan, with what the engine needs to check and commit it."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from kvstore import types as t
@@ -23,6 +23,7 @@ class Draft(NamedTuple):
         checks_whole: Whether the schemas' rules that span keys reject it, instead of warning.
         restored_revision: The revision that it returns a prefix to.
         objection: The error of a rule that only this source has.
+        named: If it prunes, the names that its source has, or deletes on purpose.
     """
 
     plan: Plan
@@ -34,6 +35,7 @@ class Draft(NamedTuple):
     checks_whole: bool = True
     restored_revision: int = 0
     objection: KvError | None = None
+    named: Collection[bytes] | None = None
 
     def batch(self) -> t.BatchRequest:
         """Return the transaction that makes all changes, unless the keys have changed."""

@@ -20,6 +20,7 @@ from kvstore.util.cycles import drop_frames
 _REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
 _FORCEABLE: Final = (
     ErrorKind.BREAKS_READER,
+    ErrorKind.EMPTIES_LAYER,
     ErrorKind.WRONG_TYPE,
     ErrorKind.PARTIAL_UPDATE,
     ErrorKind.MISSING_SLASH,

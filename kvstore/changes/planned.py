@@ -15,6 +15,7 @@ from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
 from kvstore.changes.gateway_checks import check_gateway
 from kvstore.changes.host import Host
+from kvstore.changes.inner_layers import check_inner_layers, inner_layer_notices
 from kvstore.changes.plan import Plan
 from kvstore.changes.readers import check_atomic, check_unbroken, reader_notices
 from kvstore.changes.send import send_batch
@@ -205,6 +206,7 @@ async def _check(
         await host.check_ownership(writes)
     reader = Reader(host.send, host.hidden_issuers)
     response.notices += await objections_to(reader, writes)
+    response.notices += await inner_layer_notices(host, draft)
     # The dry run has shown them.
     if plan.changes and (request.dry_run or not request.planned):
         response.notices += await notices_for(reader, writes)
@@ -234,6 +236,8 @@ async def _check(
     response.transactions = len(batches)
     warnings = map(escape_text, await check_schemas(host, draft))
     response.notices += [t.Notice.warning(NoticeKind.REQUIRED_KEY, each) for each in warnings]
+    if not request.force:
+        check_inner_layers(request, response)
     if draft.objection is not None:
         raise copy_of(draft.objection)
     if not (is_rollout or is_comparison):

@@ -61,7 +61,8 @@ class KeysSource(Record):
 
     Attributes:
         untouched: The names that are neither written nor deleted, whatever the source has.
-        removed: The names whose files were removed. A prune deletes even a secret that has one.
+        removed: The names that were removed from the source. A prune deletes even such a secret,
+            and may empty the layer of such a name.
         warnings: The problems that did not prevent reading the source.
         is_prefix_inferred: Whether the prefix is only what the keys have in common.
         has_masks: Whether the source has the mask in place of secret values.

@@ -30,6 +30,8 @@ class NoticeKind:
     ACCESS: Final = "access"
     CLUSTER: Final = "cluster"
     DELETED_FILE: Final = "deleted_file"
+    EMPTIED_LAYER: Final = "emptied_layer"
+    """A prune empties a reader's layer below its prefix, which is the key. It must be forced."""
     GATEWAY: Final = "gateway"
     INVALID_DOCUMENT: Final = "invalid_document"
     KEPT_SECRET: Final = "kept_secret"  # noqa: S105 # a name

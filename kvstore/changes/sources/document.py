@@ -171,7 +171,8 @@ def plan_write(
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
-    return Draft(plan, listing, guards, lines=lines, objection=objection)
+    names = [*(leaf.name for leaf in body.leaves), *source.values, *removed] if prune else None
+    return Draft(plan, listing, guards, lines=lines, objection=objection, named=names)
 
 
 def _removed_names(

@@ -72,7 +72,8 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     )
     if key and not (objection or request.force or keys.compare_only):
         objection = split_file_objection(request, key, listing.items, layers)
-    return Draft(plan._replace(notices=notices), listing, objection=objection)
+    named = [*source.values, *source.removed] if prune else None
+    return Draft(plan._replace(notices=notices), listing, objection=objection, named=named)
 
 
 def _missing_slash(

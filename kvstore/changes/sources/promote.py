@@ -101,7 +101,8 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
     result = plan_changes(keys, listing, policies, options)
     notices = [*_notices(origin, prefix, skipped), *result.notices]
     result = result._replace(notices=notices)
-    return Draft(Plan.of(prefix, listing.revision, result, policies, activity, prune=True))
+    plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=True)
+    return Draft(plan, named=values.keys())
 
 
 def _check_folders(source: bytes, target: bytes) -> None:

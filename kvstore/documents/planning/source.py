@@ -33,7 +33,7 @@ class SourceKeys(NamedTuple):
         stamp: The stamp of an export to standard output, unless it is in Git.
         history: The commits that lead to the files, if they are in Git.
         untouched: The keys, without the prefix, that are neither written nor pruned.
-        removed: The secrets, without the prefix, that it deletes by name.
+        removed: The keys, without the prefix, that it deletes by name, even if they are secret.
         names_all_keys: Whether the files themselves name the empty prefix.
         is_folder: Whether each key is a file of its own, and not a line of one.
     """

@@ -54,6 +54,7 @@ class FileHistory:
         self._commits_of = cache(self._read_commits)
         self._values_in = cache(self._read_values)
         self._contained = cache(self._contains)
+        self._current_values = cache(self._read_current_values)
 
     def has_commit(self, commit: str) -> bool | None:
         """Check whether a commit leads to the source. None means that there is no evidence."""
@@ -93,7 +94,7 @@ class FileHistory:
         """
         with suppress(GitError):
             edits = [each for each in self._edits_of(name) if not each.is_indirect]
-            if any(self._is_in_commit(name, path) for path in {each.path for each in edits}):
+            if any(name in self._current_values(path) for path in {each.path for each in edits}):
                 return True
             earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
             # The merge of an old branch repeats the removals that the branch had not seen.
@@ -104,10 +105,10 @@ class FileHistory:
             )
         return False
 
-    def _is_in_commit(self, name: bytes, path: str) -> bool:
+    def _read_current_values(self, path: str) -> Mapping[bytes, bytes]:
         options = ("--quiet", "--verify", f"{self._commit.id}:{path}")
         blob = self._git.run("rev-parse", *options, may_find_nothing=True).strip()
-        return name in self._values_in(path, blob)
+        return self._values_in(path, blob)
 
     def _sets(self, edit: _Edit, name: bytes, value: bytes | None) -> bool:
         new = self._values_in(edit.path, edit.new_blob).get(name)

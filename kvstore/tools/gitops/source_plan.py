@@ -1,7 +1,7 @@
 """The engine's dry run of a folder or file, which leaves alone what only the files' side knows.
 
 The engine sees neither Git nor an export's baseline. Their rules are applied to the changes of a
-dry run. If they spare a key or name a secret, which is rare, the dry run is repeated.
+dry run. If they spare a key or name a removed one, which is rare, the dry run is repeated.
 """
 
 from collections.abc import Callable, Iterable
@@ -24,6 +24,7 @@ from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
 from kvstore.tools.gitops.baseline import read_header, write_baseline
 from kvstore.tools.gitops.drift import Drift, find_drift
+from kvstore.tools.gitops.removed_layers import removed_from_layers
 from kvstore.tools.gitops.removed_secrets import removed_secrets
 from kvstore.types.prefixes import check_all_keys
 
@@ -119,7 +120,8 @@ def plan_source(
     missing = [each.key for each in preview.changes if each.change == "deleted"]
     spared = with_ignored(source, [*missing, *preview.kept, *preview.kept_secrets])
     own = _without_foreign_origin(store, source, preview)
-    if settings.prune and (removed := removed_secrets(store, own, preview.kept_secrets)):
+    removed = removed_secrets(store, own, preview.kept_secrets) if settings.prune else []
+    if removed := removed + removed_from_layers(own, preview):
         spared = spared._replace(removed=removed)
     if spared is not source:
         request = _request(spared, settings)

@@ -1,6 +1,7 @@
 """Every layer is required, and a change that removes its last property marks it as empty."""
 
 import json
+import shutil
 from pathlib import Path
 from unittest import mock
 
@@ -25,9 +26,9 @@ def serve(site):
 
 
 def prune(site, _):
-    Path("tree/base").mkdir(parents=True)
-    Path("tree/base/debug").write_text("false\n")
-    return site.cli("apply tree --prefix app/ --prune --yes")
+    site.cli("export app/ tree")
+    shutil.rmtree("tree/prod")
+    return site.cli("apply tree --prune --yes")
 
 
 def edit(site, _):
@@ -130,7 +131,9 @@ def test_no_mark_for_an_unknown_layer_a_whole_prefix_or_the_mark_itself(site):
 def test_no_prune_deletes_the_mark(site):
     site.db.apply("app/base/", {"debug": False})
     site.db.put("app/prod/", "")
-    prune(site, None)
+    Path("tree/base").mkdir(parents=True)
+    Path("tree/base/debug").write_text("false\n")
+    site.cli("apply tree --prefix app/ --prune --yes")
     site.rest("PUT", "/v1/config?prefix=app/prod/&format=json&prune=true", {"debug": True})
     site.rest("PATCH", "/v1/config?prefix=app/prod/", {"port": 1})
     assert site.contents()["app/prod/"] == ""
