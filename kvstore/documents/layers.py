@@ -354,7 +354,7 @@ def _with_whole_objects(
 
 
 def _outline_of(value: Any, name: str = "", depth: int = 0) -> Iterator[object]:
-    yield depth, name, INHERITED_KINDS.get(type(value))
+    yield depth, name, INHERITED_KINDS.get(type(value)), _unquoted_kind_of(value)
     for child_name, child in value.items() if isinstance(value, dict) else ():
         yield from _outline_of(child, child_name, depth + 1)
 
@@ -478,17 +478,17 @@ def _parse_layer(
             if path[:-1] != folder:
                 folder = path[:-1]
                 above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
-            kind = hint.kind or _kind_at(path, tree.holder[""], *earlier)
+            documents = (tree.holder[""], *earlier)
+            kind = hint.kind or INHERITED_KINDS.get(type(_overridden(path, documents)), "")
             own = above[-1].child(path[-1]) if path else shape
             value = read_value(data, kind, own, tick)
-            if isinstance(value, Unquoted):
-                name = key[len(layer.prefix) :]
-                if not layer.hints.get(name, NO_HINT).kind:
-                    # Only the key's own file can have left it unquoted.
-                    value = str(value)
-                elif kind == "number":
+            name = key[len(layer.prefix) :]
+            if layer.hints.get(name, NO_HINT).kind:
+                if isinstance(value, Unquoted) and kind == "number":
                     # An override of the postal code 01234 is no number either.
                     hints[name] = hint._replace(kind="string")
+            elif isinstance(value, str) and not own.names_type:
+                value = _quoted_like_overridden(value, path, documents)
         except ValueError as error:
             raise ValueError(f"{_quoted(key)}: {error}") from None
         if not tree.add(path, value, above):
@@ -527,13 +527,24 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
     return sorted(entries, key=lambda entry: positions[entry.key])
 
 
-def _kind_at(path: Sequence[str], *documents: Any) -> str:
-    """Return the type to inherit from the first document that has a value for a property."""
+def _quoted_like_overridden(text: str, path: Sequence[str], documents: Sequence[Any]) -> str:
+    """Leave an untyped text unquoted only if it overrides such a text, as ``off`` does ``on``."""
+    kind = unquoted_kind(text)
+    is_alike = kind and kind == _unquoted_kind_of(_overridden(path, documents))
+    return Unquoted(text) if is_alike else str(text)
+
+
+def _unquoted_kind_of(value: Any) -> str:
+    return unquoted_kind(value) if isinstance(value, Unquoted) else ""
+
+
+def _overridden(path: Sequence[str], documents: Sequence[Any]) -> Any:
+    """Return a property's value in the first document that has one, or else an empty string."""
     name = ".".join(path)
     for document in documents if path else ():
         if spellings := dict(spellings_in(document, name)):
             leaves = (each for each in spellings.values() if not (each and isinstance(each, dict)))
-            return INHERITED_KINDS.get(type(spellings.get(tuple(path), next(leaves, ""))), "")
+            return spellings.get(tuple(path), next(leaves, ""))
     return ""
 
 

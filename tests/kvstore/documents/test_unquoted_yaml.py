@@ -85,8 +85,8 @@ def test_letter_in_a_list_or_as_a_name_gets_no_warning():
     assert not Prefix().plan(b"axes: [x, y]\ny: 1\n", "yaml").plan.notices
 
 
-def test_plain_override_stays_a_string():
-    base = read_file(b"ssl: no\nzip: 01234\nmode: 0644", "a.yaml", prefix=b"").document
-    prefix = Prefix({"ssl": "on", "zip": "12345", "mode": "0600"})
+def test_override_is_unquoted_only_if_the_value_below_it_is():
+    base = read_file(b"ssl: no\nzip: 01234\nmode: 0644\nlog: true", "a.yaml", prefix=b"").document
+    prefix = Prefix({"ssl": "on", "zip": "12345", "mode": "0600", "log": "on"})
     text = prefix.merged("yaml", Layer.of(b"base/", base.values, base.hints))
-    assert text == 'ssl: "on"\nzip: "12345"\nmode: "0600"\n'
+    assert text == 'ssl: on\nzip: "12345"\nmode: 0600\nlog: "on"\n'

@@ -134,6 +134,19 @@ def test_override_must_fit_the_type_that_it_inherits_for_a_known_reader(site, wa
     assert site.rest("GET", f"{url}json") == expected
 
 
+@pytest.mark.parametrize("layer", ["shop/", "prod/"])
+@pytest.mark.parametrize("way", [each for each in TYPE.ways if each != "cli: edit"])
+def test_put_over_an_unquoted_value_stays_unquoted(site, way, layer):
+    url = "/v1/config?prefix=shop/&prefix=prod/&format="
+    site.db.apply("shop/", "ssl: on\nmode: 0644\nname: shop\n", format="yaml")
+    site.db.put("prod/", "")
+    site.rest("GET", f"{url}yaml")
+    for name, text in ("ssl", "off"), ("mode", "0600"), ("name", "off"):
+        assert "warning" not in str(TYPE.ways[way](site, (layer + name, text, "")))
+    assert site.rest("GET", f"{url}yaml") == b'ssl: off\nmode: 0600\nname: "off"\n'
+    assert site.rest("GET", f"{url}json") == {"ssl": "off", "mode": "0600", "name": "off"}
+
+
 def test_etcd_api_creates_any_override(site):
     with_documents(site)
     site.db.put("prod/", "")

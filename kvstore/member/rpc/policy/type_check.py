@@ -5,12 +5,13 @@ A key that ends with a slash is a file that is stored whole, so its type is a JS
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.changes.empty_layers import MARKERS_MAX
 from kvstore.documents.hints import Hint
-from kvstore.documents.layers import type_warning
+from kvstore.documents.layers import is_unquoted, type_warning
 from kvstore.documents.type_markers import is_marker, may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
@@ -36,10 +37,13 @@ class Misfits(NamedTuple):
 
     Attributes:
         mistyped: The puts that replace a value of the key's type with a string.
-        warnings: The others, such as YAML's ``yes`` over ``no``, which JSON has as strings too.
+        unquoted: Those like YAML's ``off`` over ``on``, which keep the stored value's form. They
+            are harmless, unless the stored value is the put's own, because it was applied.
+        warnings: The others.
     """
 
     mistyped: list[str]
+    unquoted: list[str]
     warnings: list[str]
 
 
@@ -133,7 +137,7 @@ class TypeCheck:
             if isinstance(result, KvError):
                 reply([_unchecked(result.message)])
             else:
-                reply(result.mistyped + result.warnings)
+                reply([*chain(*result)])
 
         self._tasks.start(self._check_on_thread(suspects, caller.address), done)
 
@@ -142,9 +146,9 @@ class TypeCheck:
     ) -> Misfits:
         """Check puts, given their own hints. Unlike ``check``, this needs a task."""
         suspects = self._suspects(puts, hints)
-        return (
-            await self._check_on_thread(suspects, caller.address) if suspects else Misfits([], [])
-        )
+        if not suspects:
+            return Misfits([], [], [])
+        return await self._check_on_thread(suspects, caller.address)
 
     def _suspects(self, puts: Sequence[t.PutRequest], hints: Mapping[bytes, str]) -> list[_Suspect]:
         store, suspects = self._applier.machine.store, []
@@ -165,10 +169,10 @@ class TypeCheck:
         try:
             return await self._checker.run(client, partial(self._misfits, suspects), PREFIX_SECONDS)
         except TimeLimitExceeded:
-            return Misfits([], [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")])
+            return Misfits([], [], [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")])
 
     def _misfits(self, suspects: list[_Suspect], limit: TimeLimit) -> Misfits:
-        result = Misfits([], [])
+        result = Misfits([], [], [])
         for put, kind, policy, replaced in suspects:
             limit.tick()
             if policy and self._checker.validator(policy, limit).shape_at(put.key).names_type:
@@ -180,6 +184,8 @@ class TypeCheck:
                 had_type = replaced is not None and not type_warning(kind, replaced, limit.tick)
             if problem:
                 lines = result.mistyped if had_type else result.warnings
+                if is_unquoted(kind, put.value) and is_unquoted(kind, replaced or b""):
+                    lines = result.unquoted
                 lines.append(f"{key_text(put.key)}: {problem}")
         for lines in result:
             if (more := len(lines) - WARNINGS_MAX + 1) > 1:
