@@ -121,7 +121,41 @@ DELETING = Rule(
 )
 
 
-@rows(BREAKING, REVERTING, DELETING)
+def serve_sections(site):
+    site.db.apply("shop/", {"port": 80, "db": {"host": "db1"}})
+    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+
+
+NESTING = Rule(
+    name="new key above or below another",
+    prepare=serve_sections,
+    ways={
+        "rest": lambda site, key: site.rest("PUT", f"/v1/kv/{key}", "x"),
+        "rest: txn": lambda site, key: site.rest(
+            "POST", "/v1/txn", {"then": [{"put": key, "value": "x"}]}
+        ),
+        "python": lambda site, key: site.python(lambda db: db.put(key, "x")),
+        "cli": lambda site, key: site.cli(f"put {key} x"),
+        "console": lambda site, key: site.change(
+            t.ChangeRequest(batch=t.BatchRequest(success=[op.put(key, "x")]))
+        ),
+    },
+    outcomes=[
+        Rejected("below a value", "shop/port/http", "reads shop/ in json format"),
+        Rejected("above a section", "shop/db", "reads shop/ in json format"),
+        Done("in a section", "shop/db/name", {"shop/db/name": "x"}),
+    ],
+)
+
+
+def test_other_new_keys_stay_plain_puts(site):
+    serve_sections(site)
+    site.db.put("unread/port", "80")
+    for key in (b"shop/db/name", b"shop/d", b"shop/ports/http", b"unread/port/http"):
+        assert not site.server.service.types.is_checked(key, b"x")
+
+
+@rows(BREAKING, REVERTING, DELETING, NESTING)
 def test_rule(row, site):
     row.check(site)
 

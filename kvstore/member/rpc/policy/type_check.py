@@ -18,7 +18,7 @@ from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.known_layers import KnownLayers
-from kvstore.member.rpc.policy.stored_files import StoredFiles
+from kvstore.member.rpc.policy.stored_files import PARTS_MAX, StoredFiles
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
@@ -70,8 +70,8 @@ class TypeCheck:
     def is_checked(self, key: bytes, value: bytes | None = b"") -> bool:
         """Return whether REST and Python put a value, or delete for None, through the engine.
 
-        They do for a gateway document, a whole file, a key that has or gets a hint, a new override
-        and a layer's last property. This is a hot path.
+        They do for a gateway document, a whole file, a key that has or gets a hint, a new override,
+        a layer's new key above or below another, and a layer's last property. This is a hot path.
         """
         store = self._applier.machine.store
         if key[:8] == b"gateway/" or key[-1:] == b"/":
@@ -82,10 +82,20 @@ class TypeCheck:
             return bool(self._layers.read.lengths) and self.empties_layer((key,))
         if value in BOOLEANS and self.boolean_hint(key, lambda _: True):
             return True
-        overriding = self._layers.overriding
-        if not overriding.lengths or store.get(key) is not None:
+        read = self._layers.read
+        if not read.lengths or store.get(key) is not None or not (layers := read.around(key)):
             return False
-        return bool(overriding.around(key))
+        return bool(self._layers.overriding.around(key)) or self._is_nested(key, layers[0])
+
+    def _is_nested(self, key: bytes, layer: bytes) -> bool:
+        """Return whether a layer has a key above or below another, as ``a`` is above ``a/b``."""
+        store, end = self._applier.machine.store, len(layer)
+        for _ in range(PARTS_MAX):
+            if (end := key.find(b"/", end + 1)) < 0:
+                break
+            if store.get(key[:end]) is not None:
+                return True
+        return store.count_keys(key + b"/", prefix_end(key + b"/")) > 0
 
     def empties_layer(self, deleted: Collection[bytes]) -> bool:
         """Return whether deleting some keys may remove the last property of a known layer."""
