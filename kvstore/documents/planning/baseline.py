@@ -112,5 +112,8 @@ class SourceHistory(Protocol):
     ) -> bool | None:
         """Check whether a commit gave a key a value, or removed it. None means no evidence."""
 
+    def has_replaced(self, commit: str, name: bytes) -> bool:
+        """Check whether they replace a key's value from another commit, as an amendment does."""
+
     def has_removed(self, name: bytes, *, after_commit: str = "", since_seconds: int = 0) -> bool:
         """Check whether a key's file was removed, in a commit or since the source's commit."""

@@ -43,8 +43,8 @@ class Drift(NamedTuple):
         )
         if source.history is not None:
             problem = (
-                f"in commits that {label} lacks. Merge them first, as with 'git pull'. If they "
-                "were amended or abandoned,"
+                f"in commits that {label} lacks. If it is out of date, merge them first, as with "
+                "'git pull'. If they were amended, squashed or abandoned, or if this is a rollback,"
             )
         return (
             f"{some_of(list(map(escape_bytes, self.stale_keys)))} changed "
@@ -188,7 +188,7 @@ def _unseen(
     # Adding a key undoes its deletion only if the files had the key before that.
     if version.deleted and not (earlier and history.had_value(name, earlier[-1].value)):
         return ""
-    return f"in commit {commit[:12]}"
+    return "" if history.has_replaced(commit, name) else f"in commit {commit[:12]}"
 
 
 def _is_unseen_rollback(

@@ -3,7 +3,7 @@
 import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, cached_property
 from typing import Final, NamedTuple
@@ -17,10 +17,15 @@ from kvstore.tools.gitops.commits import Commit
 from kvstore.tools.gitops.git import LINK, SUBMODULE, GitError, records
 
 _HASH: Final = re.compile(r"[0-9a-f]{7,64}")
+_REFLOG_MAX: Final = 100
 _LOG: Final = (
     *("-c", "log.showRoot=true", "-c", "log.diffMerges=separate", "-c", "log.follow=false"),
     *("--literal-pathspecs", "log", "--full-history", "-m", "--raw", "-z", "--no-abbrev"),
     *("--no-renames", "--no-show-signature", "--ignore-submodules=none", "--format=%H %ct %P"),
+)
+_RENAMES: Final = (
+    *("diff-tree", "-r", "-z", "--no-commit-id"),
+    *("--find-renames", "--diff-filter=R", "--name-status"),
 )
 
 
@@ -37,6 +42,20 @@ class _Edit(NamedTuple):
     is_merge: bool
 
 
+class _Successors(NamedTuple):
+    """What became of a commit that does not lead to the source.
+
+    Attributes:
+        is_rewritten: Whether the source's branch had it.
+        fork: Its last common ancestor with the source.
+        edits: Those of its descendants in this clone.
+    """
+
+    is_rewritten: bool = False
+    fork: str = ""
+    edits: Sequence[_Edit] = ()
+
+
 class FileHistory:
     """The commits that lead to a folder or file. Git runs only when a question needs it.
 
@@ -50,10 +69,12 @@ class FileHistory:
     ) -> None:
         self._commit = commit
         self._git = commit.repository
+        self._location = commit.resolved_path.as_posix()
         self._parse = parse
         self._commits_of = cache(self._read_commits)
         self._values_in = cache(self._read_values)
         self._contained = cache(self._contains)
+        self._successors = cache(self._read_successors)
         self._current_values = cache(self._read_current_values)
 
     def has_commit(self, commit: str) -> bool | None:
@@ -105,6 +126,37 @@ class FileHistory:
             )
         return False
 
+    def has_replaced(self, commit: str, name: bytes) -> bool:
+        """Check whether the source replaces a key's value from a commit that does not lead to it.
+
+        It does if its branch had the commit, as before an amendment, or if it has taken a key's
+        later value from that commit's successors, as by squashing them.
+        """
+        with suppress(GitError):
+            is_rewritten, fork, later = self._successors(commit)
+            values = self._values_from(later, name)
+            return is_rewritten or any(self.had_value(name, it, after_commit=fork) for it in values)
+        return False
+
+    def _read_successors(self, commit: str) -> _Successors:
+        own, full = self._commit.id, self._resolve(commit)
+        fork = full and self._git.run("merge-base", full, own, may_find_nothing=True).strip()
+        # A source that is only behind the commit replaces nothing.
+        if fork in ("", own):
+            return _Successors()
+        later = self._log(["--ancestry-path", "--all", "--reflog", f"^{full}"], self._location)
+        return _Successors(self._leads_to(full, self._former_tips), fork, list(later))
+
+    def _values_from(self, edits: Sequence[_Edit], name: bytes) -> Iterator[bytes | None]:
+        """Yield the values to which some edits change a key."""
+        for edit in edits:
+            with suppress(ValueError):
+                if edit.is_indirect or edit.is_merge or self._key_of(edit.path) not in (name, None):
+                    continue
+                new = self._values_in(edit.path, edit.new_blob).get(name)
+                if new != self._values_in(edit.path, edit.old_blob).get(name):
+                    yield new
+
     def _read_current_values(self, path: str) -> Mapping[bytes, bytes]:
         options = ("--quiet", "--verify", f"{self._commit.id}:{path}")
         blob = self._git.run("rev-parse", *options, may_find_nothing=True).strip()
@@ -130,18 +182,31 @@ class FileHistory:
     def _edits(self) -> Mapping[bytes | None, list[_Edit]]:
         """The edits by key, newest first. Those of a file with many keys are under None."""
         edits = defaultdict(list)
-        for edit in self._log():
+        for edit in self._log_across_renames():
             with suppress(ValueError):
                 edits[self._key_of(edit.path)].append(edit)
         return edits
 
     def _key_of(self, path: str) -> bytes | None:
-        name = path.removeprefix(f"{self._commit.resolved_path.as_posix()}/")
+        name = path.removeprefix(f"{self._location}/")
         return None if self._parse is not None or name == SETTINGS else key_of(name)[0]
 
-    def _log(self) -> Iterator[_Edit]:
-        location = self._commit.resolved_path.as_posix()
-        fields = iter(records(self._git.run(*_LOG, self._tip, "--", location)))
+    def _log_across_renames(self) -> Iterator[_Edit]:
+        """Yield the source's edits. Those of a single file continue under its former names."""
+        revisions, path = self._tips, self._location
+        while path and (edits := list(self._log(revisions, path))):
+            yield from edits
+            added = next((it.commit for it in edits if not (it.old_blob or it.is_merge)), "")
+            path = self._renamed_from(added, path) if added and self._parse else ""
+            revisions = [f"{added}^"]
+
+    def _renamed_from(self, commit: str, path: str) -> str:
+        """Return the name that a file had before a commit moved it, or an empty string."""
+        fields = records(self._git.run(*_RENAMES, commit))
+        return dict(zip(fields[2::3], fields[1::3], strict=True)).get(path, "")
+
+    def _log(self, revisions: Sequence[str], path: str) -> Iterator[_Edit]:
+        fields = iter(records(self._git.run(*_LOG, *revisions, "--", path)))
         commit = seconds = ""
         parents: list[str] = []
         for field in map(str.strip, fields):
@@ -165,25 +230,45 @@ class FileHistory:
         return {}
 
     @cached_property
-    def _tip(self) -> str:
-        """The newest commit that the source has seen. A rollback may name an ancestor of HEAD."""
-        head = self._resolve("HEAD")
-        is_behind = head not in ("", self._commit.id) and self._leads_to(self._commit.id, head)
-        return head if is_behind else self._commit.id
+    def _tips(self) -> list[str]:
+        """The newest commits that the source has seen.
+
+        A rollback may name an ancestor of HEAD, or detach HEAD at one of a local branch.
+        """
+        own, head = self._commit.id, self._resolve("HEAD")
+        if head != own:
+            return [head if head and self._leads_to(own, [head]) else own]
+        if self._branch:
+            return [own]
+        options = ("--format=%(objectname)", "--contains", own, "refs/heads/")
+        return [own, *self._git.run("for-each-ref", *options).split()]
+
+    @cached_property
+    def _branch(self) -> str:
+        """The branch that is checked out, or an empty string."""
+        return self._git.run("symbolic-ref", "--quiet", "HEAD", may_find_nothing=True).strip()
+
+    @cached_property
+    def _former_tips(self) -> list[str]:
+        """The latest commits at which the source's branch has been, if it is checked out."""
+        if not self._branch or self._resolve("HEAD") != self._commit.id:
+            return []
+        options = ("--walk-reflogs", f"--max-count={_REFLOG_MAX}", self._branch, "--")
+        return self._git.run("rev-list", *options).split()
 
     @cached_property
     def _is_shallow(self) -> bool:
         return self._git.run("rev-parse", "--is-shallow-repository").strip() != "false"
 
     def _contains(self, commit: str) -> bool:
-        if commit == self._commit.id or self._leads_to(commit, self._commit.id):
+        if commit == self._commit.id or self._leads_to(commit, [self._commit.id]):
             return True
-        return self._tip != self._commit.id and self._leads_to(commit, self._tip)
+        return self._tips != [self._commit.id] and self._leads_to(commit, self._tips)
 
-    def _leads_to(self, commit: str, tip: str) -> bool:
-        """Check whether a commit, which this clone may lack, is an ancestor of another."""
+    def _leads_to(self, commit: str, tips: Sequence[str]) -> bool:
+        """Check whether a commit, which this clone may lack, is an ancestor of one of some."""
         full = self._resolve(commit)
-        return bool(full) and not self._git.run("rev-list", "-1", full, f"^{tip}", "--")
+        return bool(full) and not self._git.run("rev-list", "-1", full, "--not", *tips, "--")
 
     def _resolve(self, name: str) -> str:
         options = ("--quiet", "--verify", f"{name}^{{commit}}")

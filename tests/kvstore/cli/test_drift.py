@@ -209,15 +209,53 @@ def test_squashed_rollback_passes(db, first, values):
     assert (first.apply(mode="one", rps=60), stored(db)["rps"]) == ((0, ""), "60")
 
 
-def test_error_for_an_amended_commit_names_force(db, first):
+def test_squash_with_a_review_fix_passes_where_the_branch_is_known(db, first):
     git(first.top, "switch", "--create", "feature")
     first.apply(mode="one", rps=40)
     first.commit(mode="one", rps=45)
     squash(first)
-    code, err = first.apply()
+    git(first.top, "branch", "--delete", "--force", "feature")
+    code, err = first.clone().apply()
     assert (code, stored(db)["rps"]) == (1, "40")
-    assert "If they were amended or abandoned, pass --force" in err
-    assert (first.apply("--force")[0], stored(db)["rps"]) == (0, "45")
+    assert "squashed or abandoned, or if this is a rollback, pass --force" in err
+    assert (first.apply(), stored(db)["rps"]) == ((0, ""), "45")
+
+
+def test_fetched_successor_does_not_vouch_for_an_old_value(db, first):
+    second = first.clone()
+    first.apply(mode="one", rps=50)
+    first.commit(mode="one", rps=100)
+    git(second.top, "fetch")
+    assert (second.apply(mode="two", rps=100)[0], stored(db)["rps"]) == (1, "50")
+
+
+def test_amended_commit_passes_but_a_rewound_branch_does_not(db, first):
+    first.apply(mode="one", rps=40)
+    git(first.top, "reset", "--hard", "HEAD~1")
+    assert (first.apply()[0], stored(db)["rps"]) == (1, "40")
+    assert (first.apply(mode="one", rps=45), stored(db)["rps"]) == ((0, ""), "45")
+
+
+def test_detached_checkout_rolls_back_only_a_local_branch(db, first):
+    second = first.clone()
+    first.apply(mode="one", rps=50)
+    git(second.top, "fetch")
+    git(second.top, "switch", "--detach")
+    assert (second.apply()[0], stored(db)["rps"]) == (1, "50")
+    git(first.top, "switch", "--detach", "HEAD~1")
+    assert (first.apply(), stored(db)["rps"]) == ((0, ""), "100")
+
+
+@pytest.mark.parametrize("first", ["file"], indirect=True)
+def test_file_keeps_its_history_when_it_moves(db, first):
+    git(first.top, "switch", "--create", "feature")
+    first.apply(mode="a long value", rps=50)
+    squash(first)
+    git(first.top, "mv", "app.yaml", "moved.yaml")
+    commit(first.top, {"moved.yaml": "mode: a long value\nrps: 60\n"})
+    second = first.clone("--single-branch")
+    second.location = second.top / "moved.yaml"
+    assert (second.apply(), stored(db)["rps"]) == ((0, ""), "60")
 
 
 def test_apply_after_an_own_commit_reads_no_history(first, monkeypatch):
