@@ -92,7 +92,8 @@ class KeyEndpoints:
                     # Authorize the write without making it: no key is ever at this revision.
                     await store.txn(when=[op.at_revision(key, -1)], then=[op.put(key, value)])
                 else:
-                    await store.put(key, value, if_revision=cas)
+                    # Consul's clients cannot force a write, so theirs are all plain.
+                    await store.put(key, value, if_revision=cas, force=True)
         except ConflictError:
             return json_response(value=False)
         return json_response(value=True)
@@ -110,7 +111,7 @@ class KeyEndpoints:
             with attributed(_message(call)), requiring(_writing(call), key, is_prefix=recurse):
                 # Consul's prefixes are literal, so their neighbors are deleted too.
                 if not recurse:
-                    await store.delete(key, if_revision=cas)
+                    await store.delete(key, if_revision=cas, force=True)
                 elif SERVICES.startswith(key):
                     await store.txn(then=_deletions_around_services(key), force=True)
                 else:

@@ -10,6 +10,7 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import grpc
 import pytest
@@ -174,6 +175,21 @@ def test_recursive_deletion_takes_its_prefix_literally(api: ConsulApi, db: Store
         db.put(key, "80")
     assert finish(api.start("DELETE", "kv/shop?recurse")).json() is True
     assert list(db.items("shop")) == []
+
+
+def test_put_is_not_checked_against_the_type(api: ConsulApi, db: Store):
+    db.apply("typed/", {"is_enabled": True})
+    reply = api.put("kv/typed/is_enabled", b"off")
+    assert reply.status == 200, reply.body
+    assert api.get("kv/typed/is_enabled?raw").body == b"off"
+
+
+def test_deleting_the_last_key_of_a_layer_adds_no_mark(api: ConsulApi, db: Store, store: Cluster):
+    db.put("layer/port", "80")
+    with urlopen(f"{store.urls[0]}/v1/config?prefix=layer/&format=json", timeout=SECONDS):
+        pass
+    assert finish(api.start("DELETE", "kv/layer/port")).json() is True
+    assert list(db.items("layer/")) == []
 
 
 def test_instances_are_not_keys(api: ConsulApi, db: Store):
