@@ -35,6 +35,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import NoticeKind, calls
 from kvstore.util.cycles import copy_of
+from kvstore.util.private_keys import LABEL_END
 from kvstore.util.quoting import escape_bytes, escape_text
 
 ATTEMPTS_MAX: Final = 64
@@ -142,7 +143,8 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     response.prefix, response.restored_revision = plan.prefix, draft.restored_revision
     response.revision = response.base_revision = plan.revision
     response.etag = state_tag(draft.listing) if draft.listing else ""
-    response.changes = [_described(draft, each, reveal=request.reveal) for each in plan.changes]
+    reveal = request.reveal or not _may_have_secrets(plan)
+    response.changes = [_described(draft, each, reveal=reveal) for each in plan.changes]
     response.kept = [each.key for each in plan.kept_keys]
     response.kept_secrets, response.unmasked_keys = list(plan.kept_secrets), []
     response.is_emptying, response.is_filling = plan.is_emptying, plan.is_filling
@@ -151,6 +153,13 @@ def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse
     # Starting a rollout aborts none: the request is either a retry, or is rejected.
     is_direct = request.rollout is None and not request.for_rollout
     response.notices = [n for n in plan.notices if is_direct or n.kind != NoticeKind.ABORTS_ROLLOUT]
+
+
+def _may_have_secrets(plan: Plan) -> bool:
+    """Rule out secrets with one search, which is much quicker than one for each value."""
+    new = [each.value for each in plan.changes if each.value]
+    old = [each.before.value for each in plan.changes if each.before]
+    return plan.policies.has_secrets or LABEL_END in b"".join(new + old)
 
 
 def _described(draft: Draft, change: PlannedChange, *, reveal: bool) -> t.PlannedKey:

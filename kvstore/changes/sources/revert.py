@@ -64,10 +64,12 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
             state.keys = _only_key(prefix, state.keys)
             if any(each.past is None for each in state.keys):
                 raise KvError(Code.FAILED_PRECONDITION, _EMPTY_PAST)
-    changes = [restoring(e.key, e.current, e.past) for e in state.keys if not e.follows_lease]
+    leased = {each.key for each in state.keys if each.follows_lease}
+    changes = [restoring(e.key, e.current, e.past) for e in state.keys if e.key not in leased]
     notices = list(map(_warning, state.warnings))
-    if leased := [each.key for each in state.keys if each.follows_lease]:
-        notices.append(_info(f"skipping keys that came or went with a lease: {some_keys(leased)}"))
+    if leased:
+        names = some_keys(sorted(leased))
+        notices.append(_info(f"skipping keys that came or went with a lease: {names}"))
     assert state.header is not None, "response has no header"
     policies = await Policies.read(host.send, prefix)
     kept = {each.key for each in changes if _is_present_secret(each, prefix, policies)}
