@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kvstore.changes.consequences import KeyChanges
     from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Transport
+    from kvstore.documents.planning.changes import PlannedChange
     from kvstore.types.rows import Rpc
 
 type Retry = Callable[[Callable[[], Any]], Any]
@@ -64,17 +65,7 @@ def run_change(
     past = request.revert
     converges = request.keys or request.promote or (past and not (past.undo or past.last))
     is_repeatable = request.dry_run or (converges and request.rollout is None)
-
-    async def send[RequestT: t.Record, ResponseT: t.Record](
-        row: Rpc[RequestT, ResponseT], request: RequestT, /, *, idempotent: bool = False
-    ) -> ResponseT:
-        def call() -> ResponseT:
-            return run(transport.invoke(row, request, idempotent=idempotent))
-
-        response: ResponseT = retry(call) if retry and is_repeatable else call()
-        return response
-
-    host = ClientHost(send, progress, has_message=has_message(), is_emergency=is_emergency())
+    host = _host(transport, retry if is_repeatable else None, progress)
     response = run(change(host, request))
     if response.rejection is not None:
         rejection = response.rejection
@@ -83,6 +74,33 @@ def run_change(
             rejection = replace(rejection, message=_listed(rejection.violations, response))
         raise _error(rejection, response, rollout_advice)
     return response
+
+
+def write_in_parts(
+    transport: Transport, changes: Sequence[PlannedChange], retry: Retry, progress: Progress
+) -> int:
+    """Write a plan that a dry run has just checked, and return its last revision.
+
+    Raises:
+        KvError: A key has changed, or a call failed.
+    """
+    from kvstore.changes import writer
+
+    host = _host(transport, retry, progress)
+    return run(writer.write_all(host, run(writer.split(host, changes))))
+
+
+def _host(transport: Transport, retry: Retry | None, progress: Progress | None) -> ClientHost:
+    async def send[RequestT: t.Record, ResponseT: t.Record](
+        row: Rpc[RequestT, ResponseT], request: RequestT, /, *, idempotent: bool = False
+    ) -> ResponseT:
+        def call() -> ResponseT:
+            return run(transport.invoke(row, request, idempotent=idempotent))
+
+        response: ResponseT = retry(call) if retry else call()
+        return response
+
+    return ClientHost(send, progress, has_message=has_message(), is_emergency=is_emergency())
 
 
 async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse:

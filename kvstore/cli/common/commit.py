@@ -1,12 +1,14 @@
 """Confirms a change that a command has previewed, and reports the progress of a large one."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
 import click
 
 from kvstore import types as t
-from kvstore.changes.client import RejectedError, run_change
+from kvstore.changes.client import Progress, RejectedError, run_change
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.common.retry import print_status, with_retries
@@ -34,14 +36,20 @@ class Committer:
 
     def send(self, request: t.ChangeRequest) -> t.ChangeResponse:
         """Run a request. Raises as ``run_change`` does, and says how much was written."""
-        try:
+        with self.reporting(request.prefix) as progress:
             return run_change(
                 self._client.transport,
                 request,
                 retry=partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS),
-                progress=partial(self._on_progress, request.prefix),
+                progress=progress,
                 rollout_advice=self._rollout_advice,
             )
+
+    @contextmanager
+    def reporting(self, prefix: bytes) -> Iterator[Progress]:
+        """Follow the transactions of a change, and say how many were written if it fails."""
+        try:
+            yield partial(self._on_progress, prefix)
         except (KvError, KeyboardInterrupt) as error:
             done, total = self._progress
             is_told = isinstance(error, KvError) and ErrorKind.KEYS_CHANGED.matches(error)

@@ -194,7 +194,8 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
     revision = None
     if yes:
         retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
-        revision = planned.write_checked(Store(client.transport), retry)
+        with committer.reporting(planned.request.prefix) as progress:
+            revision = planned.write_checked(Store(client.transport), retry, progress)
     else:
         # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())

@@ -107,9 +107,8 @@ class ApplyLoop:
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
-            self._revision = planned.write_checked(self._store, self._retry) or self._commit(
-                planned
-            )
+            revision = planned.write_checked(self._store, self._retry, self._log_progress)
+            self._revision = revision or self._commit(planned)
         planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
 

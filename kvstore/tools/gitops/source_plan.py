@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.client import RejectedError, Retry, run_change
+from kvstore.changes.client import Progress, RejectedError, Retry, run_change, write_in_parts
 from kvstore.changes.folders.file_warnings import missed_file_warning, whole_file_command
 from kvstore.changes.plan import Plan
 from kvstore.changes.send import send_batch
@@ -67,15 +67,15 @@ class SourcePlan(NamedTuple):
         """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
 
-    def write_checked(self, store: Store, retry: Retry) -> int | None:
-        """Write the transaction that the engine has just checked, to avoid planning it twice.
+    def write_checked(self, store: Store, retry: Retry, progress: Progress) -> int | None:
+        """Write the changes that the engine has just checked, to avoid planning them twice.
 
         Returns:
-            Its revision, or None if ``commit_request`` is needed: the changes take several
-            transactions, a key has changed, or an earlier attempt lost its response.
+            Their revision, or None if ``commit_request`` is needed: a key of a single transaction
+            has changed, or an earlier attempt lost its response.
         """
         if self.preview.transactions > 1:
-            return None
+            return write_in_parts(store.transport, self.plan.changes, retry, progress)
         batch = batch_of(self.plan.changes, [each.condition() for each in self.plan.changes])
         written = retry(lambda: run(send_batch(store.transport.invoke, batch, idempotent=True)))
         return written.header.revision if written.succeeded else None
