@@ -105,9 +105,11 @@ def _host(transport: Transport, retry: Retry | None, progress: Progress | None) 
 
 async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse:
     """Call the member's engine. Run it here if the server lacks it, or the change is too large."""
+    # A member would plan these keys for seconds, only to find that they exceed a transaction.
+    is_large = request.keys is not None and len(request.keys.keys) > t.BATCH_CHANGES_MAX
     try:
         # A restore of all keys writes around the busy ones, in as many transactions as that takes.
-        if not (request.all_keys and request.revert):
+        if not (is_large or (request.all_keys and request.revert)):
             return await host.send(calls.CHANGE, request)
     except KvError as error:
         is_missing = is_unknown_call(error) and not ErrorKind.LEASE_NOT_FOUND.matches(error)

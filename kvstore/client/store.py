@@ -418,7 +418,8 @@ class Store(BlockingScope):
             message: The reason for the change.
             prune: If True, delete the keys that the document lacks even if they are more than half
                 of the stored ones. If False, keep them.
-            force: Write the document even if that breaks a reader.
+            force: Write the document even if that breaks a reader, or undoes changes that are
+                newer than an export's stamp.
             unmask: Write it even if a secret gets a key that no policy masks.
 
         Raises:
