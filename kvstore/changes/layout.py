@@ -16,6 +16,8 @@ _CONFIGURATION: Final = re.compile(rb"config/([^/]+/)")
 _LOCAL: Final = b"-local/"
 _SECRETS: Final = b"secrets/"
 
+TOP_FOLDERS: Final = (b"config/", _SECRETS)
+
 
 def local_layer(folder: bytes) -> bytes:
     """Return the layer of an environment's own values, given that of its configuration."""

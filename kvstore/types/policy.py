@@ -112,6 +112,7 @@ class PolicyChangeRequest(Record):
         force: Change the policy even if existing values violate it, or if that unmasks stored
             secrets or destroys retained history.
         dry_run: Only report the violations and the lost rules.
+        may_be_empty: Do not warn if no key has the prefix, because the caller will store one next.
     """
 
     action: PolicyAction = PolicyAction.SET
@@ -119,6 +120,7 @@ class PolicyChangeRequest(Record):
     rules: list[str] = []
     force: bool = False
     dry_run: bool = False
+    may_be_empty: bool = False
 
     @property
     def is_read_only(self) -> bool:

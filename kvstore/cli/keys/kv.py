@@ -118,7 +118,9 @@ def make_secret(client: Client, key: bytes, *, force: bool) -> None:
                 f"{neighbors}. Nothing was written; choose a name that no other key starts with, "
                 "or pass --force if that is intended"
             )
-        warnings = client.policy_set(t.Policy(key, secret=True), force=force).warnings
+        warnings = client.policy_set(
+            t.Policy(key, secret=True), force=force, may_be_empty=True
+        ).warnings
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error):
             error.hint = f"nothing was written; {masking_advice(key)}"

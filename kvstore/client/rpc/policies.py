@@ -20,18 +20,22 @@ class PolicyMethods(ClientMethods):
         force: bool = False,
         dry_run: bool = False,
         remove_history: bool = False,
+        may_be_empty: bool = False,
     ) -> t.PolicySetResponse:
         """Add rules to the policy of a prefix, or create it. This requires root or an admin.
 
         Rules that ``policy`` leaves off stay as they are; ``policy_update`` turns them off.
         ``remove_history`` removes the history limits that ``policy`` does not have.
+        ``may_be_empty`` omits the warning that no key has the prefix yet.
 
         This raises ``KvError`` if existing values violate the policy, unless ``force`` is set.
         With ``dry_run``, nothing changes, and the response lists the violations.
         """
         removed = t.HISTORY_RULES if remove_history else ()
         rules = [name for name in t.POLICY_RULES if getattr(policy, name) or name in removed]
-        return self._write_policy(policy, rules, force=force, dry_run=dry_run)
+        return self._write_policy(
+            policy, rules, force=force, dry_run=dry_run, may_be_empty=may_be_empty
+        )
 
     def policy_update(
         self,
@@ -73,12 +77,23 @@ class PolicyMethods(ClientMethods):
         return self._write_policy(policy, list(given), force=force, dry_run=dry_run)
 
     def _write_policy(
-        self, policy: t.Policy, rules: list[str], *, force: bool, dry_run: bool
+        self,
+        policy: t.Policy,
+        rules: list[str],
+        *,
+        force: bool,
+        dry_run: bool,
+        may_be_empty: bool = False,
     ) -> t.PolicySetResponse:
         # During a rolling upgrade, a member of the previous release replaces all rules for SET,
         # and needs an existing policy for UPDATE.
         change = partial(
-            t.PolicyChangeRequest, policy=policy, rules=rules, force=force, dry_run=dry_run
+            t.PolicyChangeRequest,
+            policy=policy,
+            rules=rules,
+            force=force,
+            dry_run=dry_run,
+            may_be_empty=may_be_empty,
         )
         try:
             return self.call(calls.POLICY_CHANGE, change(t.PolicyAction.UPDATE))

@@ -175,3 +175,10 @@ def test_revert_needs_no_history_of_a_secret_that_it_keeps(site, restores_limit)
 def test_message_requirement_names_the_policies_that_it_misses(site):
     site.cli("put shop/pin hunter2 --secret")
     assert "nested policies on shop/pin;" in site.cli("policy set shop/ --require-message")
+
+
+def test_only_a_policy_that_may_be_mistyped_warns_that_it_has_no_keys(site):
+    assert "No key starts with" in site.cli("policy set secret/ --secret")
+    assert "warning" not in site.cli("policy set secrets/ --secret")
+    assert "warning" not in site.cli("policy set config/ --keep-history 90d --quota 100MB")
+    assert site.cli("put config/shop/pin 1234 --secret") == "OK\n"

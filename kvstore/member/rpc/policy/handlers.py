@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.layout import TOP_FOLDERS
 from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import CHECKED_PUTS_MAX
@@ -337,7 +338,11 @@ class PolicyHandlers:
             violations, warnings = (
                 ([], []) if checked is None else await self._review(checked, caller, identity)
             )
-            if response.policy and (checked or response.previous is None):
+            if (
+                response.policy
+                and (checked or response.previous is None)
+                and not request.may_be_empty
+            ):
                 warnings += await self._empty_prefix_warnings(response.policy.prefix)
             warnings += neighbors
             warnings += takeover_warnings(response.policy, response.previous)
@@ -409,7 +414,8 @@ class PolicyHandlers:
         return distinct(violations), warnings
 
     async def _empty_prefix_warnings(self, prefix: bytes) -> list[str]:
-        if not await self._is_empty(prefix):
+        # A new cluster gets the policies of the layout before its first keys.
+        if prefix in TOP_FOLDERS or not await self._is_empty(prefix):
             return []
         return [f'No key starts with "{key_text(prefix)}" yet; check the prefix.']
 
