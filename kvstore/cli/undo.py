@@ -35,8 +35,8 @@ def undo(client: Client, prefix: str, **options: Any) -> int:
     in a new revision, so a second undo restores the change. To go further back, use
     'kvstore revert --prefix PREFIX --to TIME'.
 
-    Nothing is written if that revision also changed other keys or a secret, or if a rollout is in
-    progress.
+    Nothing is written if that revision also changed other keys, if it changed a secret that has
+    its own policy below PREFIX, or if a rollout is in progress.
 
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """

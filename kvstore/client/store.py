@@ -340,8 +340,8 @@ class Store(BlockingScope):
             force: Undo it even if that breaks a reader.
 
         Raises:
-            KvError: No change is known, the last one also changed other keys or a secret, or a
-                rollout is in progress. Nothing was written.
+            KvError: No change is known, the last one also changed other keys or a secret with
+                its own policy, or a rollout is in progress. Nothing was written.
         """
         request = undo_request(prefix, dry_run=dry_run, force=force)
         with attributed(message):

@@ -27,6 +27,7 @@ PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 _HTTPS_REQUIRED: Final = "This port requires HTTPS"
+_SLOW_RESPONSE: Final = re.compile(r"no response from [^;]*timed out")
 """The start of a TLS port's response to plain HTTP, which has no error code."""
 
 FORMS: Final = ("simple", "json", "fields", "protobuf", "table")
@@ -420,7 +421,8 @@ def client_command[T](function: Callable[..., T]) -> Callable[..., T]:
                 return function(client, **options)
             except KvError as error:
                 if isinstance(error, UnreachableError) or _HTTPS_REQUIRED in error.message:
-                    error.hint = error.hint or _config_hint(error.message)
+                    hint = _timeout_hint(error.message) or _config_hint(error.message)
+                    error.hint = error.hint or hint
                 raise
             except NoHealthReportError as error:
                 if hint := _config_hint(error.message):
@@ -434,6 +436,13 @@ def suggest_config(failure: str) -> None:
     """Print the hint for a forgotten configuration, after no endpoint could be used."""
     if hint := _config_hint(failure):
         print(f"hint: {hint}", file=sys.stderr)
+
+
+def _timeout_hint(failure: str) -> str:
+    """Return a hint if a member received a request, but did not respond in time."""
+    if not _SLOW_RESPONSE.search(failure):
+        return ""
+    return "if the request is large or the cluster is busy, raise --command-timeout"
 
 
 def _config_hint(failure: str) -> str:

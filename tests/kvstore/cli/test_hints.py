@@ -155,3 +155,9 @@ def test_health_reports_that_the_advertised_addresses_do_not_resolve(run, monkey
     assert (code, out) == (1, b"")
     assert "do not resolve on this machine: node1.invalid, node2.invalid" in err
     assert "unhealthy" not in err
+
+
+def test_slow_response_names_the_timeout(run):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        endpoint = f"--endpoints=http://127.0.0.1:{silent.getsockname()[1]}"
+        assert "raise --command-timeout" in run(endpoint, "--command-timeout=0.5", "get", "a")[2]

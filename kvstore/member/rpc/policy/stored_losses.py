@@ -25,6 +25,8 @@ def mark_stored_losses(
             after = policies_after(store.policies, prefix, plan.policy)
             if key := (yield from _unmasked_key(store, prefix, after, budget)):
                 loss.needs_force = f"it would unmask stored secrets, such as {key_text(key)}"
+                if store.get(key) is None:
+                    loss.needs_force += ", which has no value now, but has past or proposed ones"
         # Any other change shortens a history limit only by naming it.
         elif loss.rule == "history" and plan.policy is None:
             after = policies_after(store.policies, prefix, None)

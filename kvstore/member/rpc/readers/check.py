@@ -353,8 +353,8 @@ def _describe_emptied(prefixes: list[str]) -> str:
     commands = " && ".join(f"kvstore put {shlex.quote(each)} ''" for each in prefixes)
     return (
         f"there are no keys under {', '.join(prefixes)}, so agents keep serving "
-        "their old copy, with the deleted values; to empty the layer on purpose, "
-        f"run this after the deletion: {commands}"
+        "their old copy, with the deleted values. That is expected if the service is retired; "
+        f"if it still runs, mark the layer as empty after the deletion: {commands}"
     )
 
 
