@@ -227,7 +227,9 @@ class TestInstallation:
         # The new client's files enter the folder's history otherwise.
         operator.type("rm -r prod/clients/shop")
         before = operator.state()
-        assert changes(operator.play()) == 0
+        output = operator.play()
+        assert changes(output) == 0
+        assert re.search(r"List the items that the upgrade affects\] \**\nskipping", output)
         assert operator.state() == before
 
 
@@ -592,6 +594,7 @@ def install_by_hand(engine: podman.Podman, operator: Operator, commit: str, fold
     release = operator.rebuild("29990101000000")
     operator.type(f"mkdir new; mv {ARCHIVE}.tar.gz new")
     machines.give(former)
+    machines.give(former, "OLD_ARCHIVE")
     (*installation, _doctor), *_ = blocks("operations/deployment.md", "systemd")
     Machines(engine, former).follow(installation)
     machines.wait("KVSTORE_CONFIG=prod/admin.yaml kvstore put kept value")
@@ -621,13 +624,21 @@ class TestUnsupportedRelease:
 
 @pytest.mark.release
 class TestTakeover:
+    """A cluster of the previous release. Each test continues from the previous one."""
+
+    UNITS: Final = (*((name, "kvstore") for name in MEMBERS), ("n3", "kvstore-gateway"))
+
     def test_cluster_that_was_installed_by_hand_is_upgraded(
         self, engine: podman.Podman, operator: Operator, tmp_path: Path
     ) -> None:
         machines = operator.machines
         release = install_by_hand(engine, operator, PREVIOUS_RELEASE, tmp_path)
         authority = operator.type("cat prod/ca.pem")
-        operator.play()
+        operator.kvstore("put config/web/key.pem <prod/n1/peer.pem")
+        output = operator.fail_without_change()
+        assert "- private-key:config/web/key.pem" in output
+        assert "-e kvstore_upgrade_accept=ID,ID" in output
+        operator.play("-e kvstore_upgrade_accept=empty-layer,private-key:config/web/key.pem")
         assert {operator.running_release(name) for name in MEMBERS} == {release}
         assert operator.kvstore("get kept").split() == ["kept", "value"]
         assert operator.type("cat prod/ca.pem") == authority
@@ -635,3 +646,26 @@ class TestTakeover:
         machines.run("grep -x KVSTORE_.*_STATE=existing /etc/default/kvstore", on="n2")
         machines.run("ls /var/lib/kvstore-backup/*.backup", on="n1")
         assert_no_temporary_files(operator)
+
+    def test_rollback_is_not_stopped_by_an_item(self, operator: Operator) -> None:
+        operator.type(r"printf '[kvstore_gateways]\nn3\n' >>inventory")
+        operator.play()
+        operator.type(ROLLBACK[0])
+        operator.type(ROLLBACK[1])
+        for name, unit in self.UNITS:
+            assert operator.running_release(name, unit).startswith(PREVIOUS_VERSION)
+
+    def test_gateway_item_stops_the_run_before_any_member_restarts(
+        self, operator: Operator
+    ) -> None:
+        operator.kvstore("policy set config/web/key.pem --secret")
+        operator.kvstore("put gateway/consumers/shop '{mistake: 1}' --force")
+        output = operator.fail_without_change()
+        assert "- invalid-document:" in output
+        assert "private-key" not in output
+        operator.type("mkdir group_vars")
+        operator.type("echo 'kvstore_upgrade_accept: [invalid-document]' >group_vars/all.yml")
+        operator.play()
+        assert {operator.running_release(*unit)[-14:] for unit in self.UNITS} == {"29990101000000"}
+        operator.type("rm -r group_vars")
+        assert changes(operator.play()) == 0

@@ -26,9 +26,9 @@ running_release() {
   command_line "$1" | sed -n "1 { s,^$home/releases/\([^/]*\)/.*,\1,p; t; s/.*/original/p; }"
 }
 
-# Prints the version that the member runs, or would start. A release from a clone has none in its name.
-member_version() {
-  program=$home/releases/$(running_release kvstore)/bin/kvstore
+# Prints the version that a unit runs, or would start. A release from a clone has none in its name.
+unit_version() {
+  program=$home/releases/$(running_release "$1")/bin/kvstore
   [ -x "$program" ] || program=$home/bin/kvstore
   PYTHONDONTWRITEBYTECODE=1 "$program" --version 2>/dev/null | grep -Eo '[0-9]+(\.[0-9]+){2}' | head -n1
 }
@@ -83,12 +83,16 @@ cat <<EOF
 {
   "installed": "$(readlink $home/bin/kvstore | sed 's,/bin/kvstore$,,; s,.*/,,')",
   "has_release": $(flag ls "$home/releases/$1/systemd" $home/install.sh),
-  "version": "$(member_version)",
+  "versions": {
+    "member": "$(unit_version kvstore)",
+    "gateway": "$([ ! -e /etc/systemd/system/kvstore-gateway.service ] || unit_version kvstore-gateway)"
+  },
   "name": "${name%% *}",
   "is_empty": $(flag test -z "$(find "$data/" -mindepth 1 -maxdepth 1 ! -name lost+found 2>/dev/null)"),
   "has_data": $(flag ls "$data"/member/wal/*.wal),
   "is_guarded": $(flag test "$(variable KVSTORE_INITIAL_CLUSTER_STATE)" = existing),
   "is_encrypted": $(flag grep -Eirq '^[^#]*encryption.key.file' $settings),
+  "is_compaction_chosen": $(flag grep -Eirq '^[^#;]*auto.compaction.near.quota' $settings),
   "is_backup_encryption_chosen": $(flag backup_encryption_is_chosen),
   "member": $(describe_unit kvstore),
   "gateway": $(describe_unit kvstore-gateway),

@@ -74,3 +74,6 @@
 
     - name: Check the tokens
       ansible.builtin.import_tasks: check_tokens.yml
+
+    - name: Check what the upgrade affects
+      ansible.builtin.import_tasks: check_upgrade.yml

@@ -61,7 +61,7 @@
       {{ item }} applies to the whole cluster, but differs between the machines, so nothing was changed.
       Set it only under [all:vars].
   loop: "{{ kvstore_cluster_settings }}"
-  when: kvstore_inventory | map('extract', hostvars) | map(attribute=item, default='') | unique(case_sensitive=true) | length > 1
+  when: kvstore_inventory | map('extract', hostvars) | map(attribute=item, default='') | map('string') | unique(case_sensitive=true) | length > 1
   run_once: true
 
 - name: Resolve the paths

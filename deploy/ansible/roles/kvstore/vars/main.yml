@@ -16,7 +16,8 @@ kvstore_previous_version: 0.13.0
 kvstore_version: "{{ kvstore_release.split('-')[0] }}"
 kvstore_is_beyond_previous: "{{ kvstore_version is version(kvstore_previous_version, '>') }}"
 
-kvstore_cluster_settings: [kvstore_directory, kvstore_encrypt, kvstore_backup_public_key, kvstore_rollback_to, kvstore_archive]
+kvstore_cluster_settings:
+  [kvstore_directory, kvstore_encrypt, kvstore_backup_public_key, kvstore_upgrade_accept, kvstore_rollback_to, kvstore_archive]
 kvstore_host_settings: [kvstore_address, kvstore_gateway_options]
 
 kvstore_units:

@@ -1,0 +1,31 @@
+---
+# check_backup_key.yml covers the step `backups`, because only the machines know whether they have a key.
+- name: List the items that the upgrade affects
+  ansible.builtin.command:
+    argv: "{{ kvstore_admin + ['upgrade', 'status'] + kvstore_steps + kvstore_accepted | map('regex_replace', '^', '--accept=') | list }}"
+  vars:
+    kvstore_moving: "{{ kvstore_selected | selectattr('gets_new_rules') | list }}"
+    kvstore_steps: >-
+      {{ kvstore_moving | map(attribute='kind') | unique
+      | map('extract', {'member': '--before=members', 'gateway': '--before=gateways'}) | list }}
+    # The cluster cannot tell a member that has turned early compaction off from one with the old default.
+    kvstore_undecided: >-
+      {{ kvstore_moving | selectattr('kind', '==', 'member') | map(attribute='host') | map('extract', kvstore_machines)
+      | rejectattr('is_compaction_chosen') | list }}
+    kvstore_accepted: >-
+      {{ (kvstore_upgrade_accept.split(',') if kvstore_upgrade_accept is string else kvstore_upgrade_accept or [])
+      | map('trim') | select | list + ([] if kvstore_undecided else ['early-compaction']) }}
+  register: kvstore_items
+  when: kvstore_steps | length > 0
+  changed_when: false
+  failed_when: false
+  check_mode: false
+
+- name: Require each item to be fixed or accepted
+  ansible.builtin.fail:
+    msg: "{{ kvstore_items.stdout_lines + kvstore_items.stderr_lines + [kvstore_advice] }}"
+  vars:
+    kvstore_advice: >-
+      Nothing was upgraded. Fix the items, and run this again. To accept items as they are, add
+      -e kvstore_upgrade_accept=ID,ID. See {{ kvstore_docs }}/operations/ansible.md#items-that-an-upgrade-affects.
+  when: kvstore_items is not skipped and kvstore_items.rc != 0
