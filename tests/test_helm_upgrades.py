@@ -3,10 +3,11 @@
 import os
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import pytest
 
+from kvstore.tools.upgrade.findings import Kind
 from kvstore.version import PREVIOUS_VERSION
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import (
@@ -24,6 +25,18 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}"),
 ]
+
+GATEWAY: Final = "gateway.enabled=true"
+FAKE_COMMAND: Final = """\
+#!/bin/sh
+[ "$1" = auth ] && exec echo "Authentication Status: $AUTH"
+[ "$1" = --version ] && exec echo "kvstore $VERSION, etcd API"
+echo "$@"
+[ "$3" != "$FAILS" ]
+"""
+QUORUM_CALLS: Final = [f"upgrade status kvstore-{number}" for number in range(3)]
+MEMBERS_CALL: Final = "upgrade status --before=members"
+BOTH_CALL: Final = f"{MEMBERS_CALL} --before=gateways"
 
 
 @pytest.fixture
@@ -177,32 +190,114 @@ def test_upgrade_check_is_omitted_where_it_cannot_pass(
     assert upgrade_checks(release) == []
 
 
+def run_upgrade_check(
+    release: FakeRelease, directory: Path, **variables: str
+) -> subprocess.CompletedProcess[str]:
+    """Run the job's script with ``FAKE_COMMAND`` as kvstore."""
+    (job,) = upgrade_checks(release)
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+    program = directory / "kvstore"
+    program.write_text(FAKE_COMMAND)
+    program.chmod(0o755)
+    env = {"PATH": f"{directory}:{os.defpath}", **chart.member_env(job), **variables}
+    env = {name: value for name, value in env.items() if value is not None}
+    command = [*container["command"], *container["args"]]
+    return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+
+
 def test_upgrade_check_asks_whether_each_member_can_stop(
     release: FakeRelease, tmp_path: Path
 ) -> None:
     release.install(DEFAULTS)
     set_ready(release, 3)
     release.upgrade("logLevel=debug")
-    (job,) = upgrade_checks(release)
-    (container,) = job["spec"]["template"]["spec"]["containers"]
-    program = tmp_path / "kvstore"
-    program.write_text(
-        '#!/bin/sh\n[ "$1" = auth ] && exec echo "Authentication Status: $AUTH"\n'
-        'echo "$@"\n[ "$3" != "$NEEDED" ]\n'
-    )
-    program.chmod(0o755)
 
     def run(**variables: str) -> tuple[int, list[str]]:
-        env = {"PATH": f"{tmp_path}:{os.defpath}", **chart.member_env(job), **variables}
-        command = [*container["command"], *container["args"]]
-        result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+        result = run_upgrade_check(release, tmp_path, **variables)
         return result.returncode, result.stdout.splitlines()
 
-    calls = [f"upgrade status kvstore-{number}" for number in range(3)]
-    assert run() == (0, calls)
-    assert run(NEEDED="kvstore-1") == (1, calls[:2])
+    assert run() == (0, QUORUM_CALLS)
+    assert run(FAILS="kvstore-1") == (1, QUORUM_CALLS[:2])
     code, (note,) = run(AUTH="true")
     assert (code, note.startswith("Only the readiness probes")) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("before", "ready", "after", "calls"),
+    [
+        pytest.param(DEFAULTS, 3, DEFAULTS, [*QUORUM_CALLS, MEMBERS_CALL], id="members"),
+        pytest.param(DEFAULTS, 3, GATEWAY, [*QUORUM_CALLS, MEMBERS_CALL], id="first gateways"),
+        pytest.param(GATEWAY, 3, GATEWAY, [*QUORUM_CALLS, BOTH_CALL], id="gateways"),
+        pytest.param(chart_upgrades.ONE, 1, chart_upgrades.ONE, [MEMBERS_CALL], id="only member"),
+        pytest.param(DEFAULTS, 3, "replicaCount=0", [MEMBERS_CALL], id="with a stop"),
+        pytest.param(DEFAULTS, 3, f"image.tag={PREVIOUS_VERSION}", QUORUM_CALLS, id="same image"),
+        pytest.param(
+            DEFAULTS, 3, "upgrade=null", [*QUORUM_CALLS, MEMBERS_CALL], id="reused values"
+        ),
+    ],
+)
+def test_upgrade_checks_each_step_that_leaves_the_previous_release(
+    release: FakeRelease, tmp_path: Path, before: str, ready: int, after: str, calls: list[str]
+) -> None:
+    install_release(release, PREVIOUS_VERSION, before)
+    set_ready(release, ready)
+    release.upgrade(after)
+    result = run_upgrade_check(release, tmp_path)
+    assert (result.returncode, result.stdout.splitlines()) == (0, calls)
+
+
+def test_affected_item_stops_the_upgrade(release: FakeRelease, tmp_path: Path) -> None:
+    install_release(release, PREVIOUS_VERSION, GATEWAY)
+    set_ready(release, 3)
+    release.upgrade(GATEWAY)
+    result = run_upgrade_check(release, tmp_path, FAILS="--before=members")
+    assert (result.returncode, result.stdout.splitlines()[-1]) == (1, BOTH_CALL)
+    assert "--set 'upgrade.accept={ID,ID}'" in result.stderr
+
+    # An image that only seems new has no such check.
+    result = run_upgrade_check(release, tmp_path, VERSION=PREVIOUS_VERSION)
+    assert (result.returncode, result.stdout.splitlines()) == (0, QUORUM_CALLS)
+
+
+@pytest.mark.parametrize(
+    ("settings", "accepted"),
+    [
+        ("upgrade.accept={kind,no-credentials,kind:a b/*}", "--accept=kind --accept=kind:a b/*"),
+        ("autoCompactionNearQuota=true", f"--accept={Kind.EARLY_COMPACTION}"),
+        ("autoCompactionNearQuota=false", f"--accept={Kind.EARLY_COMPACTION}"),
+    ],
+)
+def test_accepted_items_and_chosen_compaction_reach_the_check(
+    release: FakeRelease, tmp_path: Path, settings: str, accepted: str
+) -> None:
+    install_release(release, PREVIOUS_VERSION)
+    set_ready(release, 3)
+    release.upgrade(settings)
+    assert run_upgrade_check(release, tmp_path).stdout.endswith(f"{MEMBERS_CALL} {accepted}\n")
+
+
+@pytest.mark.parametrize(("accept", "code"), [("other", 1), ("no-credentials", 0)])
+def test_items_that_the_job_cannot_read_must_be_accepted(
+    release: FakeRelease, tmp_path: Path, accept: str, code: int
+) -> None:
+    install_release(release, PREVIOUS_VERSION, ROOT)
+    set_ready(release, 3)
+    new_password = f"{ROOT}er,upgrade.accept={{{accept}}}"
+    release.upgrade(confirmed(new_password, rejection(release, new_password)))
+    result = run_upgrade_check(release, tmp_path, AUTH="true")
+    assert result.returncode == code
+    assert ("upgrade.accept={no-credentials}" in result.stderr) == bool(code)
+
+
+@pytest.mark.parametrize(("ready", "settings"), [(0, DEFAULTS), (3, "recovery.backup=a.backup")])
+def test_items_do_not_stop_a_repair_or_a_recovery(
+    release: FakeRelease, ready: int, settings: str
+) -> None:
+    install_release(release, PREVIOUS_VERSION, BACKUPS)
+    release.others.append({"kind": "PersistentVolumeClaim", "metadata": {"name": "data-kvstore-0"}})
+    set_ready(release, ready)
+    release.upgrade(f"{BACKUPS},{settings}")
+    assert upgrade_checks(release) == []
 
 
 def test_removing_members_keeps_the_confirmation_of_a_scale_down(release: FakeRelease) -> None:

@@ -57,13 +57,17 @@ gateway:
 # Confirms that the manual steps of a rejected upgrade are done. The error prints the value, which is valid once.
 confirmUpgrade: ""
 
+upgrade:
+  # The IDs or kinds of the items from `kvstore upgrade status` that need not stop an upgrade from the previous release.
+  accept: []
+
 # Automatically replace a member that lost its disk or whose state has diverged.
 replaceDamagedMember: true
 
 autoCompactionMode: ""
 autoCompactionRetention: ""
-# Compact the oldest history early when the quota is nearly reached. Turn it off under kube-apiserver.
-autoCompactionNearQuota: true
+# Unless this is false, members compact the oldest history when the quota is nearly reached. Turn it off under kube-apiserver.
+autoCompactionNearQuota: null
 logLevel: info
 
 auth:

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, d1ab062dc01814bd
+# Rendered by `make manifests` from deploy/helm, 9e48ccfcc6128dc8
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 446da347dfe8f87e
+# Rendered by `make manifests` from deploy/helm, 1461d0fd5cdcf073
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

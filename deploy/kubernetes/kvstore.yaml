@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 727e9d4ad9e955fa
+# Rendered by `make manifests` from deploy/helm, b2a8edd010c6940e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -10,7 +10,10 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from tests.containers.base_image import FORMER_BASE_IMAGE, FORMER_SUBSTITUTE
 from tests.containers.podman import ROOT, Podman
+from tests.e2e.versions import PREVIOUS_RELEASE, source_of
+from tests.kubelet.release import PREVIOUS_IMAGE, PREVIOUS_SOURCE
 
 HERE: Final = Path(__file__).resolve().parent
 WORK: Final = ROOT / ".make" / "kubelet"
@@ -52,12 +55,16 @@ def build_images() -> None:
     podman = Podman()
     shutil.rmtree(WORK / "images", ignore_errors=True)
     (WORK / "images").mkdir()
+    PREVIOUS_SOURCE.unlink(missing_ok=True)
+    previous = source_of(PREVIOUS_RELEASE, PREVIOUS_SOURCE).resolve()
     with podman.running(), tempfile.TemporaryDirectory() as pause:
         shutil.copy(str(shutil.which("catatonit")), pause)
         Path(pause, "Dockerfile").write_text(PAUSE_DOCKERFILE)
-        for context, tag in ((ROOT, IMAGE), (Path(pause), "localhost/pause:1")):
+        podman.add_debian(f"localhost/{FORMER_BASE_IMAGE}", FORMER_SUBSTITUTE)
+        contexts = {IMAGE: ROOT, PREVIOUS_IMAGE: previous, "localhost/pause:1": Path(pause)}
+        for tag, context in contexts.items():
             podman.build(context, [tag])
-            podman.save(tag, WORK / "images" / f"{Path(tag).name.partition(':')[0]}.tar")
+            podman.save(tag, WORK / "images" / f"{Path(tag).name.replace(':', '-')}.tar")
 
 
 def checks(kubeconfig: Path, image: str, options: list[str]) -> list[str]:

@@ -18,10 +18,12 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.kubelet import faults
 from tests.kubelet.release import (
     MEMBERS,
     PASSWORD,
+    PREVIOUS_SOURCE,
     PROGRAMS,
     TIMEOUT,
     CommandError,
@@ -329,6 +331,36 @@ class TestSecure:
             eventually("the member is down", lambda: not faults.is_ready(status["podIP"]))
             eventually("the member is ready", lambda: faults.is_ready(status["podIP"]))
         release.wait_healthy()
+
+
+@pytest.mark.skipif(not faults.IS_OWN_NODE, reason="needs the previous release's image")
+class TestPreviousRelease:
+    def versions(self, release: Release) -> set[str]:
+        members = json.loads(release.kvstore("upgrade status -w json"))["members"]
+        return {each["version"] for each in members}
+
+    def test_upgrade_stops_until_its_items_are_accepted(self, release: Release) -> None:
+        release.run(
+            f"helm install kvstore {PREVIOUS_SOURCE}/deploy/helm --wait {TIMEOUT} --set={SECURE}",
+            f"--set=image.repository=localhost/kvstore,image.tag={PREVIOUS_VERSION}",
+        )
+        release.start_client(SECURE)
+        release.token = release.kvstore("token create traffic --role root")
+        private_key = Path(release.authority.pair("web", "web", ["web"])[1]).read_text()
+        release.kvstore("put config/web/key.pem", stdin=private_key)
+        pods = release.run(MEMBER_UIDS)
+        with pytest.raises(CommandError, match=r"upgrade\.accept=") as rejection:
+            release.upgrade("logLevel=info")
+        assert "private-key:config/web/key.pem" in str(rejection.value)
+        assert release.run(MEMBER_UIDS) == pods
+        with release.traffic():
+            release.upgrade("upgrade.accept={private-key:config/web/key.pem}")
+        assert self.versions(release) == {KVSTORE_VERSION}
+
+    def test_rollback_fails_no_write(self, release: Release) -> None:
+        with release.traffic():
+            release.run(f"helm rollback kvstore 1 --wait {TIMEOUT}")
+        assert self.versions(release) == {PREVIOUS_VERSION}
 
 
 class TestGitOps:

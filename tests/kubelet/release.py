@@ -13,12 +13,16 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from kvstore.version import PREVIOUS_VERSION
 from tests.e2e.processes import wait_for
 from tests.support import chart
 from tests.support.certificates import Authority
 
 MEMBERS: Final = "--selector=app.kubernetes.io/component=member"
 PASSWORD: Final = "example"
+PREVIOUS_IMAGE: Final = f"localhost/kvstore:{PREVIOUS_VERSION}"
+PREVIOUS_SOURCE: Final = chart.DEPLOY.parent / ".make/kubelet/previous"
+"""The previous release's source. Like its image, it exists only for the tests' own node."""
 WAIT_SECONDS: Final = 480
 TIMEOUT: Final = f"--timeout={WAIT_SECONDS}s"
 PROGRAMS: Final = ("python", "-c", Path(__file__).with_name("programs.py").read_text("utf-8"))

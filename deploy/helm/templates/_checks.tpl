@@ -39,7 +39,7 @@ Only {{ .live.ready }} of {{ .live.members }} members are ready. Kubernetes coul
 
 {{/* A release runs beside the previous one only. A recovery needs its chart's records, which prevent a replay. */}}
 {{- define "kvstore.check.release" -}}
-{{- $previous := "0.13.0" -}}
+{{- $previous := include "kvstore.previousVersion" . -}}
 {{- $older := "" -}}
 {{- $isNewer := false -}}
 {{- range list .live.version .next.version | compact -}}

@@ -33,9 +33,15 @@ template where possible, because earlier versions of the chart wrote no annotati
   "peerTrust" (list $peerSecret (pick $env "KVSTORE_PEER_AUTO_TLS" "KVSTORE_PEER_TRUSTED_CA_FILE" "KVSTORE_PEER_CERT_ALLOWED_CN"))
   "rootSecret" (get $annotations "kvstore/root-password-secret")
   "keySecret" $keySecret
+  "isCompactionChosen" (hasKey $env "KVSTORE_AUTO_COMPACTION_NEAR_QUOTA")
   "annotated" (hasKey $annotations "kvstore/members")
   "claim" (default (list (dict)) .spec.volumeClaimTemplates | first)
   | toJson -}}
+{{- end -}}
+
+{{/* The oldest release that can run beside this one. */}}
+{{- define "kvstore.previousVersion" -}}
+0.13.0
 {{- end -}}
 
 {{/* kvstore.describe of the running StatefulSet; {} if there is none, or if it cannot be looked up. */}}

@@ -1,4 +1,16 @@
-{{/* A hook that asks the members whether each of them can be stopped, by the rule of `kvstore doctor`.
+{{/* The options of `kvstore upgrade status` for the steps that leave the previous release in this upgrade. A cluster
+without a quorum cannot be asked, and the upgrade may be its repair. backup.yaml covers the step `backups`. */}}
+{{- define "kvstore.upgradeSteps" -}}
+{{- $previous := include "kvstore.previousVersion" . -}}
+{{- $hasQuorum := gt (mul 2 .live.ready) (int .live.members) -}}
+{{- if and $hasQuorum (eq .live.version $previous) (semverCompare (print ">" $previous) .next.version) -}}
+  --before=members
+  {{- $gateway := include "kvstore.lookup" (list .root "apps/v1" "Deployment" (print .name "-gateway")) | fromJson -}}
+  {{- if and $gateway (.root.Values.gateway).enabled }} --before=gateways{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A hook that asks the members whether each of them can be stopped, and which items the upgrade's steps affect.
 It runs before the new values apply, so it connects with the settings of the running pods. */}}
 {{- define "kvstore.upgradeCheckJob" -}}
 {{- $root := .root -}}
@@ -19,6 +31,9 @@ It runs before the new values apply, so it connects with the settings of the run
   {{- $names = append $names (printf "%s-%d" $.name .) -}}
   {{- $urls = append $urls (replace "$(KVSTORE_NAME)" (last $names) (get $env "KVSTORE_ENDPOINTS")) -}}
 {{- end -}}
+{{- $accepted := ($root.Values.upgrade).accept | default (list) -}}
+{{- /* The cluster does not know the new values. */ -}}
+{{- if .next.isCompactionChosen }}{{ $accepted = append $accepted "early-compaction" }}{{ end -}}
 {{- /* A failed pod is kept for its log only if it is not restarted. */ -}}
 {{- $pod := include "kvstore.jobPod" $root | fromYaml -}}
 {{- $_ := set $pod "restartPolicy" "Never" -}}
@@ -48,14 +63,16 @@ spec:
           {{- include "kvstore.container" $root | nindent 10 }}
           env:
             - name: MEMBERS
-              value: {{ join " " $names | quote }}
+              value: {{ if .checksQuorum }}{{ join " " $names | quote }}{{ else }}""{{ end }}
+            - name: STEPS
+              value: {{ .steps | quote }}
             - name: KVSTORE_ENDPOINTS
               value: {{ join "," $urls | quote }}
             {{- range $name, $value := pick $env "KVSTORE_CACERT" "KVSTORE_CERT" "KVSTORE_KEY" "KVSTORE_INSECURE_SKIP_TLS_VERIFY" }}
             - name: {{ $name }}
               value: {{ $value | quote }}
             {{- end }}
-            {{- with .live.rootSecret }}
+            {{- with .login }}
             - name: KVSTORE_USER
               value: root
             - name: KVSTORE_PASSWORD
@@ -67,9 +84,20 @@ spec:
           command: [sh, -ec]
           args:
             - |
-              {{- if not .live.rootSecret }}
+              {{- if .steps }}
+              # A digest or a tag such as `latest` may still name the previous release.
+              if kvstore --version | grep -qF 'kvstore {{ include "kvstore.previousVersion" . }}'; then STEPS=; fi
+              {{- end }}
+              {{- if not .login }}
               if kvstore auth status | grep -q 'Status: true'; then
                 echo "Only the readiness probes were checked, because this release has no credentials."
+                {{- if not (has "no-credentials" $accepted) }}
+                if [ -n "$STEPS" ]; then
+                  echo "Upgrade rejected; nothing was changed. Run the new release's 'kvstore upgrade status' as root, and fix its items." >&2
+                  echo "Then repeat the upgrade with --set 'upgrade.accept={no-credentials}'." >&2
+                  exit 1
+                fi
+                {{- end }}
                 exit 0
               fi
               {{- end }}
@@ -80,6 +108,15 @@ spec:
                   exit 1
                 fi
               done
+              if [ -n "$STEPS" ] && ! kvstore upgrade status $STEPS "$@"; then
+                echo "Upgrade rejected; nothing was changed. Fix these items, and repeat the upgrade." >&2
+                echo "To accept items as they are, add --set 'upgrade.accept={ID,ID}'." >&2
+                exit 1
+              fi
+            - upgrade-check
+            {{- range without $accepted "no-credentials" }}
+            - {{ print "--accept=" . | replace "$" "$$" | quote }}
+            {{- end }}
           resources:
             requests:
               cpu: 100m

@@ -184,9 +184,9 @@ spec:
             - name: KVSTORE_AUTO_COMPACTION_RETENTION
               value: {{ include "kvstore.string" . }}
             {{- end }}
-            {{- if not $v.autoCompactionNearQuota }}
+            {{- if kindIs "bool" $v.autoCompactionNearQuota }}
             - name: KVSTORE_AUTO_COMPACTION_NEAR_QUOTA
-              value: "false"
+              value: {{ $v.autoCompactionNearQuota | quote }}
             {{- end }}
             {{- if $v.auth.client.useAutoTLS }}
             - name: KVSTORE_AUTO_TLS

@@ -45,11 +45,16 @@
 {{- else if and $manual (ne (default "" .Values.confirmUpgrade) $token) }}
   {{- fail (print "upgrade rejected; nothing was changed.\n" $manual "\nWhen the steps before the upgrade are done, repeat it with --set confirmUpgrade=" $token "\n(In a parent chart, prefix the value with the name of the dependency.)") }}
 {{- end }}
-{{- if and $live (include "kvstore.isRunning" .) }}
+{{- if and $live (not (include "kvstore.recovery" .)) }}
   {{- $members := min $live.members $context.next.members }}
-  {{- /* Fewer than three members have no quorum to protect. Unready ones were confirmed above, and so was a new password. */}}
-  {{- if and (ge $members 3) (ge (int $live.ready) $members) (not (include "kvstore.check.rootPassword" $context)) }}
-    {{- include "kvstore.upgradeCheckJob" (set $context "members" $members) }}
+  {{- /* The operator has confirmed that the running release's password is out of date. */}}
+  {{- $isNewPassword := include "kvstore.check.rootPassword" $context }}
+  {{- /* Fewer than three members have no quorum to protect. Unready ones were confirmed above. */}}
+  {{- $checksQuorum := and .Values.replicaCount (ge $members 3) (ge (int $live.ready) $members) (not $isNewPassword) }}
+  {{- $steps := include "kvstore.upgradeSteps" $context }}
+  {{- if or $checksQuorum $steps }}
+    {{- $login := ternary $live.rootSecret "" (empty $isNewPassword) }}
+    {{- include "kvstore.upgradeCheckJob" (merge (dict "members" $members "checksQuorum" $checksQuorum "steps" $steps "login" $login) $context) }}
   {{- end }}
 {{- end }}
 {{- end }}
