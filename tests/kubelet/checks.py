@@ -198,7 +198,9 @@ class TestDefaults:
         assert_not_recovered_again(release, before)
 
     def test_reinstallation_keeps_the_data(self, release: Release) -> None:
-        release.run(f"helm uninstall kvstore --cascade=foreground --wait {TIMEOUT}")
+        # Helm's own --wait can give up at once on a StatefulSet that is still terminating.
+        release.run("helm uninstall kvstore")
+        release.run(f"kubectl wait {TIMEOUT} --for=delete pod {MEMBERS}")
         release.install(SMALL)
         release.wait_healthy()
 

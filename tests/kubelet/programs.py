@@ -1,5 +1,6 @@
 """The programs that the checks run in pods: ``python -c SOURCE FUNCTION ARGUMENT…``."""
 
+import ctypes
 import json
 import os
 import re
@@ -87,7 +88,8 @@ def _exceed_memory_limit() -> None:
     With cgroup v1, the kernel kills only the largest process. A file in memory counts for no
     process, so that is ``kvstore run``.
     """
-    file = os.memfd_create("huge")
+    # A Python that was built against an old C library lacks os.memfd_create.
+    file = ctypes.CDLL(None).memfd_create(b"huge", 0)
     for _ in range(512):
         os.write(file, bytes(2**20))
 
