@@ -23,9 +23,8 @@
 
 - name: Require each item to be fixed or accepted
   ansible.builtin.fail:
-    msg: "{{ kvstore_items.stdout_lines + kvstore_items.stderr_lines + [kvstore_advice] }}"
-  vars:
-    kvstore_advice: >-
-      Nothing was upgraded. Fix the items, and run this again. To accept items as they are, add
-      -e kvstore_upgrade_accept=ID,ID. See {{ kvstore_docs }}/operations/ansible.md#items-that-an-upgrade-affects.
+    msg: |-
+      {{ kvstore_items.stdout or kvstore_items.stderr }}
+      Nothing was upgraded. Fix the items, and run this again. To accept items as they are, add -e kvstore_upgrade_accept=ID,ID.
+      See {{ kvstore_docs }}/operations/ansible.md#items-that-an-upgrade-affects.
   when: kvstore_items is not skipped and kvstore_items.rc != 0
