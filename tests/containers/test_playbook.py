@@ -659,7 +659,7 @@ class TestTakeover:
         self, operator: Operator
     ) -> None:
         operator.kvstore("policy set config/web/key.pem --secret")
-        operator.kvstore("put gateway/consumers/shop '{mistake: 1}' --force")
+        operator.kvstore("put gateway/consumers/shop '{mistake: 1}'")
         output = operator.fail_without_change()
         assert "- invalid-document:" in output
         assert "private-key" not in output
