@@ -331,7 +331,7 @@ class PolicyHandlers:
             response = await self._proposer.preview(request, identity)
             await self._check_rollout_rules(response.policy, response.previous)
             neighbors = []
-            if request.policy and _turns_secret(response):
+            if _turns_secret(request, response):
                 neighbors = await self._review_secret(request, caller, identity)
             checked = response.policy if _sets_checks(request, response.previous) else None
             scanned = self._backend.machine.store.revision
@@ -348,7 +348,8 @@ class PolicyHandlers:
             warnings += takeover_warnings(response.policy, response.previous)
             warnings += exemption_warnings(self._backend, response.policy, response.previous)
             warnings += self._rollout_warnings(response.policy, response.previous)
-            warnings += await secret_policy_warnings(self._backend, response.policy, identity)
+            if response.previous or (request.policy and request.policy.secret):
+                warnings += await secret_policy_warnings(self._backend, response.policy, identity)
             if not request.dry_run:
                 if violations and not request.force:
                     advice = "; fix them, or force the policy"
@@ -562,8 +563,10 @@ def _sets_checks(request: t.PolicyChangeRequest, previous: t.Policy | None) -> b
     return any(getattr(request.policy, name) for name in ("schema", "format", "check_formats"))
 
 
-def _turns_secret(change: t.PolicySetResponse) -> bool:
-    return (change.policy or t.Policy()).secret and not (change.previous or t.Policy()).secret
+def _turns_secret(request: t.PolicyChangeRequest, change: t.PolicySetResponse) -> bool:
+    """Return whether a change asks for a new mask. A copied one masks nothing more."""
+    is_requested = change.policy is not None and (request.policy or t.Policy()).secret
+    return is_requested and not (change.previous or t.Policy()).secret
 
 
 def _covers(access: Access | None, prefix: bytes) -> bool:
