@@ -27,9 +27,11 @@ from kvstore.health.readiness import member_problem
 from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.upgrade.findings import Finding, Step
 from kvstore.tools.upgrade.progress import (
+    gateway_step,
     is_rolling_back,
     next_step,
     other_programs,
+    read_old_gateways,
     release_obstacle,
     stop_obstacle,
 )
@@ -78,13 +80,17 @@ def status(client: Client, name: str | None, steps: Sequence[Step], accepted: Se
         return _check_stop(members, name)
     findings = read_findings(client, members, steps or list(Step))
     blocking = unaccepted(findings, accepted) if steps else []
+    is_upgraded = all(each.leader and each.version == KVSTORE_VERSION for each in members)
+    old_gateways = read_old_gateways(client) if is_upgraded else []
     if current_options().write_out == "json":
-        write_line(msgspec.json.encode(_progress_json(members) | findings_json(findings)))
+        write_line(
+            msgspec.json.encode(_progress_json(members, old_gateways) | findings_json(findings))
+        )
     elif steps:
         write_findings(findings, accepted)
         write_verdict(steps, blocking)
     else:
-        _write_progress(members, findings)
+        _write_progress(members, findings, old_gateways)
     return 1 if blocking else 0
 
 
@@ -119,7 +125,9 @@ def _named(members: Sequence[MemberHealth], name: str) -> MemberHealth:
     return matches[0]
 
 
-def _write_progress(members: Sequence[MemberHealth], findings: Sequence[Finding] = ()) -> None:
+def _write_progress(
+    members: Sequence[MemberHealth], findings: Sequence[Finding], old_gateways: Sequence[str]
+) -> None:
     rows = [
         (each.display_name, each.role, each.version or "unknown", member_problem(each) or "ready")
         for each in members
@@ -139,7 +147,7 @@ def _write_progress(members: Sequence[MemberHealth], findings: Sequence[Finding]
     if findings:
         print()
         write_findings(findings)
-    print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION))}")
+    print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION, old_gateways))}")
 
 
 def _also_upgrade(current_format: int, newest_format: int) -> str:
@@ -147,7 +155,9 @@ def _also_upgrade(current_format: int, newest_format: int) -> str:
     return "\n- ".join(["Besides the members, upgrade:", *programs])
 
 
-def _progress_json(members: Sequence[MemberHealth]) -> dict[str, object]:
+def _progress_json(
+    members: Sequence[MemberHealth], old_gateways: Sequence[str] = ()
+) -> dict[str, object]:
     current, newest = state_formats(members)
     rows = [
         {
@@ -165,7 +175,7 @@ def _progress_json(members: Sequence[MemberHealth]) -> dict[str, object]:
         "members": rows,
         "state_format": current,
         "newest_format": newest,
-        "next": next_step(members, KVSTORE_VERSION),
+        "next": next_step(members, KVSTORE_VERSION, old_gateways),
         "also_upgrade": other_programs(current, newest),
     }
 
@@ -189,6 +199,8 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
         show_lines(response, f"The cluster already uses the newest state format, {before}")
         return
     click.echo(_also_upgrade(before, after), err=True)
+    if old_gateways := read_old_gateways(client):
+        click.echo(f"warning: first {escape_text(gateway_step(old_gateways))}", err=True)
     if not dry_run:
         click.echo(
             f"warning: this raises the state format from {before} to {after}, which ends the "

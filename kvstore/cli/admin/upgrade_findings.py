@@ -63,7 +63,7 @@ def findings_json(findings: Sequence[Finding]) -> dict[str, object]:
 def write_findings(findings: Sequence[Finding], accepted: Collection[str] = ()) -> None:
     """Print the findings under their steps."""
     for step, group in groupby(findings, key=lambda each: each.step):
-        print(f"Before you upgrade the {step}:")
+        print(f"Before you {_action([step])}:")
         for each in group:
             note = " (accepted)" if _is_accepted(each, accepted) else ""
             print(f"- {each.id}{note}")
@@ -79,11 +79,16 @@ def write_findings(findings: Sequence[Finding], accepted: Collection[str] = ()) 
 
 def write_verdict(steps: Sequence[Step], blocking: Sequence[Finding]) -> None:
     """Say whether some steps may begin."""
-    programs = listed([str(step) for step in dict.fromkeys(steps)])
     if blocking:
         print(
-            f"Do not upgrade the {programs} yet: fix or accept {counted(len(blocking), 'item')} "
+            f"Do not {_action(steps)} yet: fix or accept {counted(len(blocking), 'item')} "
             "(--accept takes an ID, or the kind before its colon)"
         )
     else:
-        print(f"No item is left to fix or accept before you upgrade the {programs}")
+        print(f"No item is left to fix or accept before you {_action(steps)}")
+
+
+def _action(steps: Sequence[Step]) -> str:
+    programs = [str(step) for step in dict.fromkeys(steps) if step != Step.ROLLBACK]
+    actions = [f"upgrade the {listed(programs)}"] if programs else []
+    return " or ".join(actions + ["roll back"] * (Step.ROLLBACK in steps))

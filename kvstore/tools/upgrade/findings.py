@@ -8,12 +8,16 @@ from kvstore.util.quoting import escape_bytes
 
 
 class Step(enum.StrEnum):
-    """The upgrade of one kind of program. ``PROGRAMS`` are ``run``, ``render`` and agents."""
+    """The upgrade of one kind of program, or the members' rollback.
+
+    ``PROGRAMS`` are ``run``, ``render`` and agents.
+    """
 
     MEMBERS = enum.auto()
     GATEWAYS = enum.auto()
     BACKUPS = enum.auto()
     PROGRAMS = enum.auto()
+    ROLLBACK = enum.auto()
 
 
 class Kind(enum.StrEnum):

@@ -1,6 +1,6 @@
 """The checks of the keys that gain rules or become secret."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from kvstore import types as t
@@ -25,6 +25,17 @@ _ANY_VALUE: Final = "{}"
 
 def nested_policies(cluster: Cluster) -> Iterator[Result]:
     """Find the policies that will gain rules from enclosing ones."""
+    return _inheriting_policies(cluster, _gained_rules)
+
+
+def inherited_rules(cluster: Cluster) -> Iterator[Result]:
+    """Find the policies that would lose the rules of enclosing ones in a rollback."""
+    return _inheriting_policies(cluster, _lost_rules)
+
+
+def _inheriting_policies(
+    cluster: Cluster, describe: Callable[[t.Policy, t.Policy, list[str]], Affected]
+) -> Iterator[Result]:
     yield from skipped_keys(cluster.policy_list.skipped)
     accumulated = t.rules_by_prefix(cluster.policy_list.policies)
     for policy in cluster.policy_list.policies:
@@ -33,17 +44,36 @@ def nested_policies(cluster: Cluster) -> Iterator[Result]:
         if _schema_text(rules) in ("", _ANY_VALUE):
             gained = [name for name in gained if name not in ("schema", "check_formats")]
         if gained:
-            yield _nested_policy(policy, rules, gained)
+            yield describe(policy, rules, gained)
 
 
 def _schema_text(rules: t.Policy) -> str:
     return "".join(rules.schema.split())
 
 
-def _nested_policy(policy: t.Policy, rules: t.Policy, gained: list[str]) -> Affected:
-    names = ", ".join(_NEW_RULES[name][0].format(escape_bytes(rules.prefix)) for name in gained)
-    options = " ".join(_NEW_RULES[name][1] for name in gained)
-    command = f"kvstore policy set {shell_word(policy.prefix)} {options}"
+def _rule_names(rules: t.Policy, fields: list[str]) -> str:
+    return ", ".join(_NEW_RULES[name][0].format(escape_bytes(rules.prefix)) for name in fields)
+
+
+def _set_command(policy: t.Policy, fields: list[str]) -> str:
+    options = " ".join(_NEW_RULES[name][1] for name in fields)
+    return f"kvstore policy set {shell_word(policy.prefix)} {options}"
+
+
+def _lost_rules(policy: t.Policy, rules: t.Policy, lost: list[str]) -> Affected:
+    problem = f"The policy only inherits {_rule_names(rules, lost)}, which a rollback would end."
+    # A schema describes its own prefix, so it cannot be copied.
+    copied = [name for name in lost if name != "schema"]
+    advice = "Set the rules on the policy itself"
+    if "schema" in lost:
+        others = ", and set the other rules on it" if copied else ""
+        advice = f"To keep its keys validated, give it a schema of its own{others}"
+    command = _set_command(policy, copied) if copied else ""
+    return Affected(escape_bytes(policy.prefix), problem, advice, command)
+
+
+def _gained_rules(policy: t.Policy, rules: t.Policy, gained: list[str]) -> Affected:
+    command = _set_command(policy, gained)
     advice = "If its keys should have these rules, set them now"
     if "schema" in gained:
         command = f"echo '{_ANY_VALUE}' | {command}"
@@ -51,7 +81,7 @@ def _nested_policy(policy: t.Policy, rules: t.Policy, gained: list[str]) -> Affe
         advice = f"If the schema describes its keys, accept this. Or let them stay exempt{others}"
     if "secret" in gained:
         advice = f"Move public keys out of the secret prefix. {advice}"
-    problem = f"The policy will inherit {names}."
+    problem = f"The policy will inherit {_rule_names(rules, gained)}."
     return Affected(escape_bytes(policy.prefix), problem, advice, command)
 
 

@@ -1,7 +1,11 @@
-"""The progress of a rolling upgrade, computed from the members' health reports."""
+"""The progress of a rolling upgrade, from the reports of the members and the gateways."""
 
 from collections.abc import Sequence
 
+from kvstore.client import Client
+from kvstore.client.lowlevel import run
+from kvstore.client.recipes.gateway_status import gateways
+from kvstore.errors import KvError
 from kvstore.health.cluster_checks import (
     OLDEST_VERSIONS,
     differing_builds,
@@ -10,8 +14,9 @@ from kvstore.health.cluster_checks import (
 )
 from kvstore.health.models import MemberHealth
 from kvstore.health.readiness import member_fault, member_problem
+from kvstore.util.quoting import some_of
 from kvstore.util.version_order import version_order
-from kvstore.version import BASELINE_FORMAT
+from kvstore.version import BASELINE_FORMAT, KVSTORE_VERSION
 
 
 def other_programs(current_format: int, newest_format: int) -> list[str]:
@@ -28,6 +33,17 @@ def other_programs(current_format: int, newest_format: int) -> list[str]:
         "lack the new features"
     )
     return programs
+
+
+def read_old_gateways(client: Client) -> list[str]:
+    """Return the running gateways of an earlier release, or none if they cannot be read."""
+    try:
+        running, _ = run(gateways(client.transport))
+    except KvError:
+        return []
+    own = version_order(KVSTORE_VERSION)
+    old = (each for each in running if not each.version or version_order(each.version) < own)
+    return sorted({each.name.partition("/")[0] for each in old})
 
 
 def release_obstacle(members: Sequence[MemberHealth], own_version: str) -> str:
@@ -65,7 +81,9 @@ def is_rolling_back(members: Sequence[MemberHealth]) -> bool:
     )
 
 
-def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
+def next_step(
+    members: Sequence[MemberHealth], own_version: str, old_gateways: Sequence[str] = ()
+) -> str:
     """Describe the next step of a rollback, or else toward the newest version that is in use."""
     if advice := release_obstacle(members, own_version):
         return advice
@@ -85,6 +103,8 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
     current, newest = state_formats(members)
     if current < min(newest, BASELINE_FORMAT):
         return _wait_step(f"the cluster is raising its state format to {BASELINE_FORMAT}")
+    if old_gateways:
+        return gateway_step(old_gateways)
     if current < newest:
         return "run 'kvstore upgrade finalize' once you no longer need to roll back"
     if differing_builds(members):
@@ -93,6 +113,11 @@ def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
             "same build on each, and restart them one at a time, with the leader last"
         )
     return f"nothing; every member runs {target}, and there is no newer format to finalize"
+
+
+def gateway_step(old_gateways: Sequence[str]) -> str:
+    """Describe the step between the members' upgrade and finalizing."""
+    return f"upgrade the gateways that run an earlier release: {some_of(old_gateways)}"
 
 
 def _next_member(members: Sequence[MemberHealth], target: str) -> MemberHealth:

@@ -42,6 +42,7 @@ CHECKS: Final[dict[Step, dict[Kind, Check]]] = {
         Kind.EMPTY_LAYER: reader_checks.empty_layers_of_instances,
         Kind.SIGNAL_VARIABLES: reader_checks.signals_with_variables,
     },
+    Step.ROLLBACK: {Kind.NESTED_POLICY: policy_checks.inherited_rules},
 }
 
 
@@ -63,6 +64,8 @@ def _is_done(cluster: Cluster, step: Step) -> bool:
     state_format = state_formats(cluster.members)[0]
     if state_format >= max(OLDEST_VERSIONS):
         return True
+    if step == Step.ROLLBACK:
+        return not cluster.has_current_member
     return step == Step.MEMBERS and all(is_current(each.version) for each in cluster.members)
 
 

@@ -1,14 +1,18 @@
 """The list, the options and the exit codes of ``upgrade status``, for given findings."""
 
+import contextlib
 import json
 
 import pytest
 
 from kvstore.cli.admin import upgrade
+from kvstore.testing import MemoryServer
 from kvstore.tools.upgrade import review
 from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
-from kvstore.version import PREVIOUS_VERSION
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
+from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.health.support import a_member
+from tests.support.upgrades import created_at
 
 FINDINGS = [
     Finding(Kind.EMPTY_LAYER, Step.MEMBERS, Affected("a:b/", "It is empty.", "Mark it", "mark")),
@@ -106,3 +110,24 @@ def test_plaintext_variable_replaces_a_backup_key(reviewed, run, monkeypatch, va
     monkeypatch.setenv("KVSTORE_BACKUP_PLAINTEXT", value)
     run("upgrade", "status")
     assert reviewed[0].backup_key.is_chosen == is_chosen
+
+
+def test_rollback_has_its_own_verdict(reviewed, run):
+    assert run("upgrade", "status", "--before=rollback")[1].endswith(b"before you roll back\n")
+
+
+def test_old_gateways_come_before_finalizing(run, monkeypatch):
+    members = [a_member(1, version=KVSTORE_VERSION, state_format=8, newest_format=9)]
+    monkeypatch.setattr(upgrade, "_members", lambda _: members)
+    with contextlib.ExitStack() as stack:
+        with created_at(8):
+            store = stack.enter_context(stack.enter_context(MemoryServer()).connect())
+            store.put("gateway/members/new/1", json.dumps({"version": KVSTORE_VERSION}))
+        ask_in_memory(store, monkeypatch)
+        assert b"Next: run 'kvstore upgrade finalize'" in run("upgrade", "status")[1]
+        assert "warning" not in run("upgrade", "finalize", "--dry-run")[2]
+        store.put("gateway/members/old/1", "{}")
+        step = "upgrade the gateways that run an earlier release: old"
+        assert f"Next: {step}\n" in run("upgrade", "status")[1].decode()
+        assert json.loads(run("upgrade", "status", "-w", "json")[1])["next"] == step
+        assert f"warning: first {step}\n" in run("upgrade", "finalize", "--dry-run")[2]

@@ -129,6 +129,19 @@ def test_policy_that_inherits_no_constraint_is_not_listed(db: Store) -> None:
     assert ids(db) == []
 
 
+def test_inherited_rules_are_listed_while_a_rollback_is_possible(db: Store) -> None:
+    client = Client.of(db.transport)
+    client.policy_set(Policy(b"app/db/", keep_versions=5))
+    client.policy_set(Policy(b"app/", schema='{"required": []}', secret=True))
+    assert [each.step for each in findings(db)] == [Step.MEMBERS]
+    assert findings(db, member(KVSTORE_VERSION, state_format=9)) == []
+    (finding,) = findings(db, member(KVSTORE_VERSION))
+    assert (finding.step, finding.id) == (Step.ROLLBACK, "nested-policy:app/db/")
+    assert isinstance(finding.result, Affected)
+    assert "only inherits the schema of app/, masking" in finding.result.problem
+    assert finding.result.command == "kvstore policy set app/db/ --secret"
+
+
 def test_private_key_gets_a_policy_only_if_that_changes_nothing_else(db: Store) -> None:
     for key in ("alone", "key", "noted/key", "typed/key"):
         put(db, key, PRIVATE_KEY)
