@@ -94,6 +94,7 @@ class KvMethods(ClientMethods):
         progress_notify: bool = False,
         filters: Sequence[t.FilterType] = (),
         idle_seconds: float = IDLE_SECONDS,
+        reports_idle: bool = False,
         cluster_id: int = 0,
         on_status: OnStatus | None = None,
     ) -> Watch:
@@ -102,6 +103,9 @@ class KvMethods(ClientMethods):
         Pass ``cluster_id`` to resume from a revision of that cluster: the watch then raises
         ``ClusterChangedError`` unless the same cluster has reached ``start_revision - 1``. See
         ``Store.watch`` for ``on_status``.
+
+        With ``reports_idle``, the watch yields an empty response after each ``idle_seconds`` of
+        silence, so that the caller can save its ``next_revision``.
         """
         request = record(
             t.WatchCreateRequest,
@@ -116,6 +120,7 @@ class KvMethods(ClientMethods):
             self.transport,
             request,
             idle_seconds=idle_seconds,
+            reports_idle=reports_idle,
             cluster_id=cluster_id,
             on_status=on_status,
         )

@@ -28,6 +28,7 @@ class Watch:
         request: WatchCreateRequest,
         *,
         idle_seconds: float = IDLE_SECONDS,
+        reports_idle: bool = False,
         cluster_id: int = 0,
         on_status: OnStatus | None = None,
         clock: Callable[[], float] = time.monotonic,
@@ -45,6 +46,7 @@ class Watch:
             cluster_id=cluster_id or None,
             idle_seconds=idle_seconds,
             is_shared=False,
+            reports_idle=reports_idle,
             pause=wait,
             clock=clock,
         )

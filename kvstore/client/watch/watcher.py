@@ -69,6 +69,7 @@ class ResumingWatch:
             ID is unknown. With None, the start revision may be in the future.
         idle_seconds: The idle timeout of a dedicated stream.
         is_shared: Use the shared stream if possible.
+        reports_idle: Return an empty response after each idle timeout.
         pause: The sleep function.
         clock: A monotonic clock.
     """
@@ -82,12 +83,14 @@ class ResumingWatch:
         cluster_id: int | None = None,
         idle_seconds: float = IDLE_SECONDS,
         is_shared: bool = True,
+        reports_idle: bool = False,
         pause: Callable[[float], Awaitable[None]] | None = None,
         clock: Callable[[], float] | None = None,
     ) -> None:
         self._transport = transport
         self._request = request
         self._idle_seconds = idle_seconds
+        self._reports_idle = reports_idle
         self._is_shared = is_shared and transport.shares_watches
         self._silence_seconds: float | None = idle_seconds
         """The idle timeout of the current stream."""
@@ -157,6 +160,8 @@ class ResumingWatch:
                 response = await self._receive(until)
             except StreamLost as loss:
                 await self._recover(loss)
+                if self._reports_idle and isinstance(loss, StreamSilent):
+                    return WatchResponse()
                 continue
             except KvError as error:
                 self._drop()

@@ -51,6 +51,7 @@ class PositionFile:
         self.path = state / "kvstore" / f"mirror-{name}" / f"{source_id:x}.json"
         self.source_id = source_id
         self._source_urls = tuple(source_urls)
+        self._saved: Position | None = None
         self._saved_at = -math.inf
 
     def load(self) -> tuple[Path, Position] | None:
@@ -72,14 +73,15 @@ class PositionFile:
         return None
 
     def save(self, next_revision: int, destination_revision: int, *, immediately: bool) -> None:
-        """Save a position, unless the last one is recent and this one need not be saved now.
+        """Save a position, unless it can wait and the last one is recent or the same.
 
         Raises:
             ConfigError: The file cannot be written.
         """
-        if not immediately and time.monotonic() - self._saved_at < SAVE_SECONDS:
-            return
         position = Position(self.source_id, self._source_urls, next_revision, destination_revision)
+        is_recent = time.monotonic() - self._saved_at < SAVE_SECONDS
+        if not immediately and (is_recent or position == self._saved):
+            return
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             replace_file(self.path, msgspec.json.encode(position))
@@ -88,4 +90,4 @@ class PositionFile:
                 f"cannot save the mirror's position in {self.path.parent}: {error.strerror}; set "
                 "XDG_STATE_HOME to a writable directory that outlasts a restart"
             ) from error
-        self._saved_at = time.monotonic()
+        self._saved, self._saved_at = position, time.monotonic()

@@ -3,7 +3,7 @@
 ========================================  =====================================================
 At the start                              The mirror
 ========================================  =====================================================
-no position, or an empty destination      copies the current keys
+no position, or an empty destination      copies the current keys, and names the others
 the destination is as the mirror left it  follows the changes from the position
 something else has been written there     copies the keys as of the position, and then follows
 the position is compacted                 stops
@@ -14,6 +14,7 @@ the source was replaced                   stops, even with ``prune``
 
 from collections.abc import Callable
 
+from kvstore.client import WatchCanceledError
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.migration.mirror_position import Position, PositionFile
 from kvstore.tools.migration.replicator import ClusterMirror, ClusterReplacedError
@@ -45,9 +46,8 @@ def run_mirror(mirror: ClusterMirror, file: PositionFile, revision: int, *, prun
     def save(*, immediately: bool = False) -> None:
         file.save(mirror.next_revision, mirror.destination_revision, immediately=immediately)
 
-    mirror.source.start_tally(revision)
     try:
-        mirror.follow(revision, on_progress=save)
+        _follow(mirror, revision, save)
     except KeyboardInterrupt:
         mirror.next_revision = mirror.source.skip_quiet(mirror.next_revision)
         raise
@@ -60,7 +60,21 @@ def run_mirror(mirror: ClusterMirror, file: PositionFile, revision: int, *, prun
             save(immediately=True)
 
 
-def _if_readable(read: Callable[[], int]) -> int | None:
+def _follow(mirror: ClusterMirror, revision: int, save: Callable[[], None]) -> None:
+    """Follow the changes, even past a compaction of revisions that changed only other keys."""
+    while True:
+        mirror.source.start_tally(revision)
+        try:
+            mirror.follow(revision, on_progress=save)
+        except WatchCanceledError as error:
+            revision = mirror.source.skip_quiet(mirror.next_revision)
+            if not error.compact_revision or revision == mirror.next_revision:
+                raise
+        else:
+            return
+
+
+def _if_readable[T](read: Callable[[], T]) -> T | None:
     """Return a fact about the destination, or None if the mirror's user may only write there."""
     try:
         return read()
@@ -95,6 +109,8 @@ def _catch_up(
     """Give the destination the keys of one source revision, and return the next revision."""
     if position is None or prune:
         revision = mirror.source.revision()
+        if not prune:
+            _if_readable(mirror.report_extra_keys)
         if position is None:
             # A key that an interrupted copy has written may be deleted before the next one.
             file.save(revision + 1, 0, immediately=True)

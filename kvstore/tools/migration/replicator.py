@@ -29,6 +29,7 @@ from kvstore.types import (
     ResponseHeader,
     calls,
 )
+from kvstore.util.quoting import NAMES_MAX, counted, escape_bytes
 
 PAGE_KEYS: Final = 500
 """Keys per page during the initial copy."""
@@ -178,9 +179,11 @@ class SourcePrefix:
         return max(next_revision, revision + 1) if is_quiet else next_revision
 
     def changes(
-        self, revision: int, *, prev_kv: bool = False
+        self, revision: int, *, prev_kv: bool = False, reports_idle: bool = False
     ) -> Iterator[tuple[Sequence[Event], int]]:
         """Yield batches of events from a revision onward, each with the next revision to expect.
+
+        With ``reports_idle``, a quiet prefix yields an empty batch every few seconds.
 
         Raises:
             KvError: The source rejected the watch. An outage is retried instead.
@@ -194,6 +197,7 @@ class SourcePrefix:
                 prev_kv=prev_kv,
                 # Advances the next revision even when only other keys change.
                 progress_notify=True,
+                reports_idle=reports_idle,
                 cluster_id=self._cluster_id,
                 on_status=self._on_status,
             ) as watch:
@@ -276,6 +280,30 @@ class ClusterMirror:
                 self._write(batch)
         self.next_revision = revision + 1
 
+    def report_extra_keys(self) -> None:
+        """Name the destination's keys that the source does not have, if there are any.
+
+        Raises:
+            KvError: Either side rejected a request.
+        """
+        if self.destination.is_empty():
+            return
+        extra = self._extra_keys()
+        names = list(map(escape_bytes, itertools.islice(extra, NAMES_MAX)))
+        if count := len(names) + sum(1 for _ in extra):
+            more = f" and {count - len(names):,} more" if count > len(names) else ""
+            self._report(
+                f"warning: the destination has {counted(count, 'key')} that the source does not "
+                f"have: {', '.join(names)}{more}. Without a saved position, the mirror cannot tell "
+                "the destination's own keys from those that the source has deleted, and keeps "
+                "them. To delete them all, run this with --prune"
+            )
+
+    def _extra_keys(self) -> Iterator[bytes]:
+        for name, sides in compare_keys(self.source, self.destination):
+            if sides == (1,):
+                yield self._new_prefix + name
+
     def prune(self) -> None:
         """Delete the destination's keys that the source does not have, and report their number.
 
@@ -283,9 +311,7 @@ class ClusterMirror:
             KvError: Either side rejected a request.
         """
         deletes = (
-            RequestOp(request_delete_range=DeleteRangeRequest(self._new_prefix + name))
-            for name, sides in compare_keys(self.source, self.destination)
-            if sides == (1,)
+            RequestOp(request_delete_range=DeleteRangeRequest(key)) for key in self._extra_keys()
         )
         before = self.total
         try:
@@ -300,7 +326,7 @@ class ClusterMirror:
         Raises:
             KvError: Either side rejected a request. An outage is retried instead.
         """
-        changes = self.source.changes(revision)
+        changes = self.source.changes(revision, reports_idle=True)
         self.next_revision = revision
         for events, next_revision in changes:
             self._replay(events)

@@ -85,6 +85,14 @@ def test_idle_watch_advances_and_avoids_compaction(client, script, stream):
     assert script.requests[0][2].endswith(b'{"progress_request":{}}')
 
 
+def test_idle_watch_can_report_its_position(client, script, stream):
+    asked = json.dumps({"result": {"header": {"revision": "40"}, "watch_id": "-1"}})
+    script.on(A, stream(created(4), asked), script.silence)
+    with client.watch(b"k", idle_seconds=0.2, reports_idle=True) as watch:
+        assert next(iter(watch)).events == []
+        assert watch.next_revision == 41
+
+
 def test_no_write_after_creation_is_missed(client, script, stream):
     script.on(A, stream(created(4)))
     script.on(B, stream(created(6), event(5, 6)), script.silence)

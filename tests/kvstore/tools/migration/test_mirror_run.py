@@ -1,6 +1,7 @@
 """A restarted mirror misses no change, or stops."""
 
 import inspect
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
@@ -43,8 +44,9 @@ class Mirrors:
         file = PositionFile(self.source_id, ["http://source"], 2, (b"m/", b"n/"))
         changes, save, last = mirror.source.changes, file.save, mirror.source.revision()
 
-        def until_caught_up(revision: int) -> Iterator[Any]:
-            stream: Any = changes(revision)
+        def until_caught_up(revision: int, **options: bool) -> Iterator[Any]:
+            assert options["reports_idle"], "the position of a quiet prefix would not be saved"
+            stream: Any = changes(revision, **options)
             while mirror.next_revision <= last:
                 yield next(stream)
             stream.close()
@@ -93,6 +95,22 @@ def test_restart_mirrors_missed_deletions(mirrors: Mirrors, is_killed: bool, wri
     mirrors.miss_changes()
     assert mirrors.run() == written
     assert mirrors.mirrored() == EXPECTED | {b"n/own": b"kept"}
+
+
+def test_start_without_a_position_names_the_keys_that_it_keeps(
+    mirrors: Mirrors, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    mirrors.destination.put(b"n/alice", b"0")
+    mirrors.destination.put(b"other", b"kept")
+    mirrors.run()
+    assert capsys.readouterr().out == ""
+    shutil.rmtree(tmp_path / "kvstore")
+    mirrors.miss_changes()
+    mirrors.run()
+    output = capsys.readouterr().out
+    assert "has 1 key that the source does not have: n/bob. " in output
+    assert "--prune" in output
+    assert mirrors.mirrored() == EXPECTED | {b"n/bob": b"1"}
 
 
 @pytest.mark.parametrize("end", [b"", b"n0"], ids=["one key", "all keys"])
@@ -167,6 +185,23 @@ def test_stopped_mirror_of_a_quiet_prefix_survives_a_compaction(mirrors: Mirrors
     mirrors.run(before_stop=compact_other_writes)
     mirrors.source.delete(b"m/dave")
     assert mirrors.run() == 1
+    assert mirrors.mirrored() == EXPECTED
+
+
+@pytest.mark.parametrize("is_quiet", [True, False])
+def test_running_mirror_passes_a_compaction_only_if_it_missed_nothing(
+    mirrors: Mirrors, is_quiet: bool
+) -> None:
+    def compact_once() -> None:
+        if not mirrors.source.get(b"other").count:
+            mirrors.source.put(b"other", b"1")
+            mirrors.source.delete(b"m/nobody" if is_quiet else b"m/bob")
+            raise WatchCanceledError(ErrorKind.COMPACTED.code, "compacted", 4)
+
+    with nullcontext() if is_quiet else pytest.raises(WatchCanceledError):
+        mirrors.run(before_stop=compact_once)
+    mirrors.miss_changes()
+    mirrors.run()
     assert mirrors.mirrored() == EXPECTED
 
 
