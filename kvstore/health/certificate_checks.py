@@ -101,10 +101,13 @@ def check_revocation_lists(cluster: ClusterHealth, client: ClientView | None) ->
         if name in reported:
             continue
         own_lists = ca_file.revocation_lists or ()
-        if any(own.dropped or any(_have_forked(own, it) for it in known) for own in own_lists):
+        is_outdated = any(_lacks(ca_file, it.issuer, it.number) for it in known)
+        # A newer list may have the dropped revocations. If not, the next report says so.
+        has_dropped = not is_outdated and any(own.dropped for own in own_lists)
+        if has_dropped or any(_have_forked(own, it) for own in own_lists for it in known):
             reported.add(name)
             yield _forked(name, ca_file)
-        elif any(_lacks(ca_file, it.issuer, it.number) for it in known):
+        elif is_outdated:
             reported.add(name)
             yield _outdated(name, ca_file)
 

@@ -447,6 +447,16 @@ def test_revocation_from_an_older_copy_is_reported_and_merged(run, prod, tmp_pat
     assert "is revoked" in run("init", "renew", str(older))[2]
 
 
+@pytest.mark.parametrize(("known", "advice"), [({1, 2}, "Copy the current list"), ({1}, "merges")])
+def test_list_that_dropped_a_revocation_is_merged_only_without_a_newer_one(known, advice):
+    own = describe_revocations(GENERATED_CA, Revocations(1, frozenset({1})), dropped=1)
+    local = describe_revocations(GENERATED_CA, Revocations(len(known), frozenset(known)))
+    ca_file = Certificate(revocation_lists=(own,), authorities=(GENERATED_CA,))
+    cluster = ClusterHealth(members=(MemberHealth(certificates=(ca_file,)),))
+    [problem] = check_revocation_lists(cluster, ClientView(revocation_lists=(local,)))
+    assert advice in problem.advice
+
+
 @pytest.mark.parametrize("serial", [1, 2, 2 * SERIALS_REPORTED_MAX])
 def test_list_beyond_the_reported_size_raises_no_false_alarm(serial):
     def listing(*serials: int):
