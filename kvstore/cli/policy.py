@@ -20,6 +20,7 @@ from kvstore.types import (
     PolicyLoss,
     PolicySetResponse,
     accumulated_rules,
+    covering_policies,
     history_limit_text,
     inherited_rules,
     rules_by_prefix,
@@ -154,7 +155,8 @@ def set_(
     if is_update and all(value is None for value in rules.values()):
         raise click.UsageError("no rule to change; pass one, such as --quota 100MB or --no-secret")
     change = partial(client.policy_update, encoded(prefix), force=force, **rules)
-    response = _run_change(change, force=force, dry_run=dry_run)
+    is_exemption = rules["schema"] == "{}" and _has_enclosing_schema(client, encoded(prefix))
+    response = _run_change(change, force=force, dry_run=dry_run, is_exemption=is_exemption)
     if prefix and not prefix.endswith("/") and response.previous is None:
         click.echo(f"The policy covers every key that starts with {cell(prefix)}.", err=True)
     if dry_run:
@@ -296,8 +298,13 @@ def _row(stored: Policy, rules: Policy, used_bytes: int) -> list[Any]:
     ]
 
 
+def _has_enclosing_schema(client: Client, prefix: bytes) -> bool:
+    covering = covering_policies(prefix, client.policy_list(prefix).policies)
+    return any(each.schema and each.prefix != prefix for each in covering)
+
+
 def _run_change(
-    change: Callable[..., PolicySetResponse], *, force: bool, dry_run: bool
+    change: Callable[..., PolicySetResponse], *, force: bool, dry_run: bool, is_exemption: bool
 ) -> PolicySetResponse:
     """Set or update a policy, and print the violations and the lost rules."""
     try:
@@ -313,7 +320,9 @@ def _run_change(
     _print_violations(response)
     _report_losses(response.losses, force=force)
     for warning in response.warnings:
-        click.echo(f"warning: {cell(warning)}", err=True)
+        # `upgrade status` advises exemptions while members of 0.13.0 still warn about them.
+        if not (is_exemption and warning.startswith("The schema checks nothing")):
+            click.echo(f"warning: {cell(warning)}", err=True)
     if dry_run and response.violations:
         raise click.ClickException("existing values violate the policy")
     return response

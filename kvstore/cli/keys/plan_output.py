@@ -11,6 +11,7 @@ from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.keys.diff import difference, shortened
+from kvstore.documents.layers import is_unquoted
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.types import MASK, is_secret_value
 
@@ -39,8 +40,10 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
                 for line in rest
             ]
         write_lines(*lines)
+    unquoted = {each.key for each in plan.changes if is_unquoted(each.new_type, each.value or b"")}
     for key, kind in plan.retyped().items():
-        write_lines(f"retyped {escape_bytes(key)}: {kind}")
+        effect = "unquoted in YAML" if key in unquoted else kind
+        write_lines(f"retyped {escape_bytes(key)}: {effect}")
     for key in plan.moved():
         write_lines(f"moved {escape_bytes(key)}")
 

@@ -333,6 +333,13 @@ def test_prune_keeps_the_type_of_a_skipped_key(run, db, tmp_path):
     assert stored(db) == layer_of("a.yaml", "a: 1\n.c: 3\n")
 
 
+def test_plan_does_not_call_an_unquoted_string_a_boolean(run, apply, tmp_path):
+    apply("flag: 'no'\nreal: 'true'\n")
+    (path := tmp_path / "new.yaml").write_text("flag: no\nreal: true\n")
+    output = run("diff", str(path), "--prefix", "app/")[1]
+    assert b"retyped app/flag: unquoted in YAML\nretyped app/real: boolean\n" in output
+
+
 def test_export_does_not_undo_a_later_change_of_type(run, apply, tmp_path):
     apply("port: 80\n")
     run("export", "app/", folder := str(tmp_path / "out"))
