@@ -19,7 +19,7 @@ def test_builds_are_shown_only_when_they_differ(
         a_member(number, version=KVSTORE_VERSION, build=build)
         for number, build in enumerate(("old", second, "old"), 1)
     ]
-    upgrade._write_progress(members)
+    upgrade._write_progress(members, [], [])
     output = capsys.readouterr().out
     assert ("Build of n2: new\nBuild of n1 and n3: old\n" in output) == differs
     assert ("Next: nothing" in output) != differs

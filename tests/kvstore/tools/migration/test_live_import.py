@@ -61,10 +61,10 @@ class Memory(Client):
 class UpToNow(SourcePrefix):
     """A source whose watch ends at the current revision."""
 
-    def changes(self, revision, *, prev_kv=False):
+    def changes(self, revision, **options):
         last = self.revision()
         if revision <= last:
-            for events, next_revision in super().changes(revision, prev_kv=prev_kv):
+            for events, next_revision in super().changes(revision, **options):
                 yield events, next_revision
                 if next_revision > last:
                     return
