@@ -102,7 +102,7 @@ def check_revocation_lists(cluster: ClusterHealth, client: ClientView | None) ->
             continue
         own_lists = ca_file.revocation_lists or ()
         is_outdated = any(_lacks(ca_file, it.issuer, it.number) for it in known)
-        # A newer list may have the dropped revocations. If not, the next report says so.
+        # A newer list may have the dropped revocations. If not, the next check finds them.
         has_dropped = not is_outdated and any(own.dropped for own in own_lists)
         if has_dropped or any(_have_forked(own, it) for own in own_lists for it in known):
             reported.add(name)
