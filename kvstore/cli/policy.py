@@ -20,7 +20,6 @@ from kvstore.types import (
     PolicyLoss,
     PolicySetResponse,
     accumulated_rules,
-    covering_policies,
     history_limit_text,
     inherited_rules,
     rules_by_prefix,
@@ -155,8 +154,7 @@ def set_(
     if is_update and all(value is None for value in rules.values()):
         raise click.UsageError("no rule to change; pass one, such as --quota 100MB or --no-secret")
     change = partial(client.policy_update, encoded(prefix), force=force, **rules)
-    is_exemption = rules["schema"] == "{}" and _has_enclosing_schema(client, encoded(prefix))
-    response = _run_change(change, force=force, dry_run=dry_run, is_exemption=is_exemption)
+    response = _run_change(change, force=force, dry_run=dry_run)
     if prefix and not prefix.endswith("/") and response.previous is None:
         click.echo(f"The policy covers every key that starts with {cell(prefix)}.", err=True)
     if dry_run:
@@ -298,13 +296,8 @@ def _row(stored: Policy, rules: Policy, used_bytes: int) -> list[Any]:
     ]
 
 
-def _has_enclosing_schema(client: Client, prefix: bytes) -> bool:
-    covering = covering_policies(prefix, client.policy_list(prefix).policies)
-    return any(each.schema and each.prefix != prefix for each in covering)
-
-
 def _run_change(
-    change: Callable[..., PolicySetResponse], *, force: bool, dry_run: bool, is_exemption: bool
+    change: Callable[..., PolicySetResponse], *, force: bool, dry_run: bool
 ) -> PolicySetResponse:
     """Set or update a policy, and print the violations and the lost rules."""
     try:
@@ -320,9 +313,7 @@ def _run_change(
     _print_violations(response)
     _report_losses(response.losses, force=force)
     for warning in response.warnings:
-        # `upgrade status` advises exemptions while members of 0.13.0 still warn about them.
-        if not (is_exemption and warning.startswith("The schema checks nothing")):
-            click.echo(f"warning: {cell(warning)}", err=True)
+        click.echo(f"warning: {cell(warning)}", err=True)
     if dry_run and response.violations:
         raise click.ClickException("existing values violate the policy")
     return response

@@ -165,13 +165,3 @@ def test_quota_below_the_usage_is_set_with_a_warning(db, run) -> None:
         assert code == 0
         assert "a quota of 1,000 bytes rejects every put" in errors
     assert run("policy", "update", "shop/", "--quota", "1MB")[2] == ""
-
-
-def test_exemption_gets_no_warning_from_a_member_of_the_previous_release(
-    db, run, tmp_path, monkeypatch
-) -> None:
-    monkeypatch.setattr("kvstore.member.rpc.policy.handlers.ACCEPT_EVERYTHING", ())
-    PolicyMethods(db.transport).policy_set(Policy(b"shop/", schema=json.dumps(SCHEMA)))
-    (path := tmp_path / "schema.json").write_text("{}\n")
-    assert "checks nothing" not in run("policy", "set", "shop/raw/", "--schema", str(path))[2]
-    assert "checks nothing" in run("policy", "set", "other/", "--schema", str(path))[2]
