@@ -165,3 +165,13 @@ def test_quota_below_the_usage_is_set_with_a_warning(db, run) -> None:
         assert code == 0
         assert "a quota of 1,000 bytes rejects every put" in errors
     assert run("policy", "update", "shop/", "--quota", "1MB")[2] == ""
+
+
+def test_first_history_limit_names_the_nested_policies_without_one(run) -> None:
+    run("policy", "set", "shop/db/", "--quota", "1MB")
+    run("policy", "set", "shop/logs/", "--keep-history", "5")
+    errors = run("policy", "set", "shop/", "--keep-history", "90d")[2]
+    assert "History still ends at each compaction" in errors
+    assert "shop/db/" in errors
+    assert "shop/logs/" not in errors
+    assert "History still ends" not in run("policy", "set", "shop/", "--keep-history", "91d")[2]

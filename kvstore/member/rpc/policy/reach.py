@@ -24,16 +24,21 @@ async def neighbor_warnings(backend: Backend, prefix: bytes) -> list[str]:
 def exemption_warnings(
     backend: Backend, policy: t.Policy | None, old: t.Policy | None
 ) -> Iterator[str]:
-    """Name the nested policies that a new message requirement does not reach."""
-    if policy is None or not policy.require_message or (old and old.require_message):
+    """Name the nested policies that a new message requirement or history limit does not reach."""
+    if policy is None:
         return
-    exempt = [
-        key_text(each.prefix)
-        for each in backend.machine.policies.overlapping(*range_of(policy.prefix))
-        if len(each.prefix) > len(policy.prefix) and not each.require_message
-    ]
-    if exempt:
+    old = old or t.Policy()
+    overlapping = backend.machine.policies.overlapping(*range_of(policy.prefix))
+    nested = [each for each in overlapping if len(each.prefix) > len(policy.prefix)]
+    optional = [key_text(each.prefix) for each in nested if not each.require_message]
+    if optional and policy.require_message and not old.require_message:
         yield (
-            f"Messages stay optional under the nested policies on {some_of(exempt)}; to require "
+            f"Messages stay optional under the nested policies on {some_of(optional)}; to require "
             "them there, run 'kvstore policy set PREFIX --require-message' for each."
+        )
+    unretained = [key_text(each.prefix) for each in nested if not t.history_limit_text(each)]
+    if unretained and t.history_limit_text(policy) and not t.history_limit_text(old):
+        yield (
+            f"History still ends at each compaction under the nested policies on "
+            f"{some_of(unretained)}; to retain it there, repeat --keep-history for each."
         )
