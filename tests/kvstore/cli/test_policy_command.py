@@ -167,7 +167,7 @@ def test_quota_below_the_usage_is_set_with_a_warning(db, run) -> None:
     assert run("policy", "update", "shop/", "--quota", "1MB")[2] == ""
 
 
-def test_first_history_limit_names_the_nested_policies_without_one(run) -> None:
+def test_first_history_limit_names_the_nested_policies_without_one(db, run) -> None:
     run("policy", "set", "shop/db/", "--quota", "1MB")
     run("policy", "set", "shop/logs/", "--keep-history", "5")
     errors = run("policy", "set", "shop/", "--keep-history", "90d")[2]
