@@ -7,7 +7,8 @@ of ``turns.py``. So each turn also has these keys, under the lease of its timer:
     __kvstore/turns/places/<host>/<name>     the ID of the process that took a turn there last
 
 The turn counts while its timer exists and its place has its ID. A process that returns takes over
-the place.
+the place with its first turn. That is its start, unless it started during an outage, so it must not
+wait for the turn in that place.
 """
 
 import hashlib
@@ -38,12 +39,19 @@ class KilledTurns:
         place, name = _place(report), report.id.encode()
         operations = [put(pool + b"trying/" + name, place, lease) for pool in pools]
         operations.append(put(place, name, lease))
-        if not report.applied_revision and self._access.store.get(place) is None:
-            # The default name includes the process ID, which changes unless it is a container's.
-            host = _host(report)
-            earlier = await self._access.read(t.RangeRequest(host, prefix_end(host), limit=1))
-            operations += [delete(each.key) for each in earlier.kvs if each.key != place]
+        if (inherited := await self._inherited_place(report)) != place:
+            operations.append(delete(inherited))
         return operations
+
+    async def _inherited_place(self, report: t.InstanceReport) -> bytes:
+        """Return the place that an instance takes over with its next turn."""
+        place = _place(report)
+        if report.applied_revision or self._access.store.get(place) is not None:
+            return place
+        # The default name includes the process ID, which changes unless it is a container's.
+        host = _host(report)
+        earlier = await self._access.read(t.RangeRequest(host, prefix_end(host), limit=1))
+        return earlier.kvs[0].key if earlier.kvs else place
 
     def end(self, report: t.InstanceReport, pools: list[bytes]) -> list[t.RequestOp]:
         """Return the operations that end an instance's last turn, or that of its predecessor."""
@@ -64,6 +72,8 @@ class KilledTurns:
         turns = {pool: await self._turns(pool, since=report.revision) for pool in pools}
         began_at = {name: revision for each in turns.values() for name, revision in each.items()}
         alike = await self._with_same_values(report, began_at)
+        if (place := self._access.store.get(await self._inherited_place(report))) is not None:
+            alike.discard(place.value)
         # This follows the last await, so that the caller sees the same ``down/`` keys.
         store = self._access.store
         return {

@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 from kvstore import types as t
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS
 from kvstore.member.rpc.rollouts.turns import STOPPED_SECONDS
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -13,6 +14,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
     planned,
     report,
     start,
+    status,
     target_all,
     update,
     upgraded,
@@ -67,6 +69,36 @@ async def test_instance_can_return_without_a_turn(cluster: Cluster) -> None:
     host = await after_kill(cluster)
     await report(host, t.Reporter([b"shop/"], "a", "next"), reload="restart", revision=1)
     assert await gets_turn(host, "b")
+
+
+async def check_start_from_cache(cluster: Cluster, name: str) -> None:
+    """The process started during an outage, so no member saw the turn of its start."""
+    host = await after_kill(cluster)
+    process = t.Reporter([b"shop/"], name, "next")
+    for turn in ("", "wanted"):
+        await report(host, process, reload="restart", turn=turn)
+        assert not await gets_turn(host, "b")
+    await report(host, process, reload="restart", turn="wanted")
+    turns = {each.name: each.turn for each in (await status(host, b"shop/")).instances}
+    assert turns == {name: "down", "b": "waiting"}
+    await report(host, process, reload="restart", revision=host.machine.store.revision)
+    assert await gets_turn(host, "b")
+
+
+@scenario(size=1)
+async def test_process_from_the_cache_does_not_wait_for_its_predecessor(cluster: Cluster) -> None:
+    await check_start_from_cache(cluster, "a-with-another-pid")
+
+
+@scenario(size=1)
+async def test_process_from_the_cache_does_not_wait_for_its_own_name(cluster: Cluster) -> None:
+    await check_start_from_cache(cluster, "a")
+
+
+@scenario(size=1)
+async def test_process_from_the_cache_waits_for_another_host(cluster: Cluster) -> None:
+    host = await after_kill(cluster)
+    assert not await gets_turn(host, "c", revision=0, caller=CallContext(address="192.0.2.7"))
 
 
 @scenario(size=1)
