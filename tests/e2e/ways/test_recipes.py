@@ -1,6 +1,7 @@
 """The recipes of ``docs/guides/recipes.md`` hold with the real programs, on one secure cluster."""
 
 import re
+import socket
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -114,6 +115,26 @@ def test_programs_keep_the_good_change_through_a_bad_one_a_restart_and_an_outage
         for member in site.members.values():
             member.kill()
         for_each(recipes, check_start)
+
+
+@pytest.mark.long
+@needs("curl", "nginx")
+def test_reload_that_nginx_refuses_is_rolled_back(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        site = Site(tmp_path / "prod", stack)
+        site.start(*NAMES)
+        recipe = stack.enter_context(closing(Recipe(site, "nginx", CHANGES["nginx"])))
+        recipe.run.start()
+        recipe.wait_applied()
+        _, port = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()
+
+        output = recipe.roll_out(f'hola"; listen 127.0.0.1:{port}; set $unused "')
+        assert "Address already in use" in output.partition("rolled back")[2], output
+        recipe.wait_applied()
+
+        output = recipe.roll_out(recipe.changes.good)
+        assert "committed" in output, output
+        recipe.wait_good_edit()
 
 
 def test_every_recipe_is_tested() -> None:
