@@ -60,7 +60,11 @@ async def run_batch(
             NoticeKind.ROLLOUT, "whether a rollout is in progress", rollouts
         )
     if not request.force and any(it.kind in _HARMS for it in response.notices):
+        # If the store rejects the puts, none of the harm happens.
+        notices = response.notices
+        response.notices = [it for it in notices if it.kind not in _HARMS]
         await _check_allowed(host, writes)
+        response.notices = notices
         check_unbroken(request, response)
         check_types(request, response)
     check_masked(request, response)

@@ -241,3 +241,11 @@ def test_backup_is_restored_in_several_transactions_despite_a_reader(site):
     request = t.ChangeRequest(b"shop/", revert=t.RevertSource(backup=keys))
     assert run_change(site.db.transport, request).transactions == 2
     assert [item.key for item in site.db.items("shop/")] == ["shop/0", "shop/1"]
+
+
+def test_put_that_its_own_policy_rejects_warns_about_no_reader(site):
+    serve(site)
+    site.rest("GET", "/v1/config?prefix=base/&format=json")
+    with pytest.raises(RejectedError, match="is not an integer") as raised:
+        site.cli("put base/port many")
+    assert "reading it fails" not in str(raised.value)
