@@ -19,6 +19,12 @@ _SECRETS: Final = b"secrets/"
 TOP_FOLDERS: Final = (b"config/", _SECRETS)
 
 
+def config_of_secrets(prefix: bytes) -> bytes:
+    """Return ``config/shop/`` for ``secrets/shop/``, and nothing for any other kind of prefix."""
+    is_layer = prefix.startswith(_SECRETS) and prefix.endswith(b"/")
+    return b"config/" + prefix.removeprefix(_SECRETS) if is_layer else b""
+
+
 def local_layer(folder: bytes) -> bytes:
     """Return the layer of an environment's own values, given that of its configuration."""
     return folder.removesuffix(b"/") + _LOCAL

@@ -182,6 +182,8 @@ def test_only_a_policy_that_may_be_mistyped_warns_that_it_has_no_keys(site):
     assert "warning" not in site.cli("policy set secrets/ --secret")
     assert "warning" not in site.cli("policy set config/ --keep-history 90d --quota 100MB")
     assert site.cli("put config/shop/pin 1234 --secret") == "OK\n"
+    assert "warning" not in site.cli("policy set secrets/shop/ --secret")
+    assert "No key starts with" in site.cli("policy set secrets/shpo/ --secret")
 
 
 def test_policy_of_a_deleted_secret_says_that_its_past_values_are_at_stake(site):

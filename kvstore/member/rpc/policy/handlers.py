@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.layout import TOP_FOLDERS
+from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import CHECKED_PUTS_MAX
@@ -343,7 +343,7 @@ class PolicyHandlers:
                 and (checked or response.previous is None)
                 and not request.may_be_empty
             ):
-                warnings += await self._empty_prefix_warnings(response.policy.prefix)
+                warnings += await self._empty_prefix_warnings(response.policy.prefix, identity)
             warnings += neighbors
             warnings += takeover_warnings(response.policy, response.previous)
             warnings += exemption_warnings(self._backend, response.policy, response.previous)
@@ -414,9 +414,14 @@ class PolicyHandlers:
             )
         return distinct(violations), warnings
 
-    async def _empty_prefix_warnings(self, prefix: bytes) -> list[str]:
+    async def _empty_prefix_warnings(self, prefix: bytes, identity: Identity) -> list[str]:
         # A new cluster gets the policies of the layout before its first keys.
         if prefix in TOP_FOLDERS or not await self._is_empty(prefix):
+            return []
+        # So does a service's layer of secrets, whose name its configuration confirms.
+        config = config_of_secrets(prefix)
+        readable = read_coverage(self._backend.machine.auth, identity)
+        if config and readable.covers(*range_of(config)) and not await self._is_empty(config):
             return []
         return [f'No key starts with "{key_text(prefix)}" yet; check the prefix.']
 
