@@ -140,7 +140,7 @@ class Machine:
 
     def store(self) -> None:
         script = page.code("store-the-folder", "sh").replace("/etc/ssh", "etc")
-        self.check(script.replace("ssh", self._package.name))
+        assert "empty folders" not in self.check(script.replace("ssh", self._package.name))
 
     def roll_out(self) -> str:
         (command,) = page.commands("change-the-files")
