@@ -56,6 +56,11 @@ CHANGES: Final = {
         probe="curl -fs 127.0.0.1:8080/new",
     ),
 }
+REFUSED: Final = {
+    "nginx": ('hola"; listen 127.0.0.1:{}; set $unused "', "Address already in use"),
+    "haproxy": ("hola\n  bind 127.0.0.1:{}", "HAProxy has not loaded"),
+}
+"""Edits that pass the checker but cannot be reloaded if their port is in use, and the reasons."""
 
 
 def for_each(recipes: Sequence[Recipe], work: Callable[[Recipe], None]) -> None:
@@ -88,8 +93,18 @@ def check_rollouts_and_restart(recipe: Recipe) -> None:
     recipe.wait_good_edit()
     assert ON_A_CHANGE[recipe.name] == ("reloads" if pids & recipe.program_pids() else "restarts")
 
+    if recipe.name in REFUSED:
+        check_refused_reload(recipe, *REFUSED[recipe.name])
     recipe.stop()
     check_start(recipe)
+
+
+def check_refused_reload(recipe: Recipe, edit: str, reason: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other_program:
+        output = recipe.roll_out(edit.format(other_program.getsockname()[1]))
+    assert reason in output.partition("rolled back")[2], output
+    recipe.wait_applied()
+    recipe.wait_good_edit()
 
 
 def check_start(recipe: Recipe) -> None:
@@ -115,26 +130,6 @@ def test_programs_keep_the_good_change_through_a_bad_one_a_restart_and_an_outage
         for member in site.members.values():
             member.kill()
         for_each(recipes, check_start)
-
-
-@pytest.mark.long
-@needs("curl", "nginx")
-def test_reload_that_nginx_refuses_is_rolled_back(tmp_path: Path) -> None:
-    with ExitStack() as stack:
-        site = Site(tmp_path / "prod", stack)
-        site.start(*NAMES)
-        recipe = stack.enter_context(closing(Recipe(site, "nginx", CHANGES["nginx"])))
-        recipe.run.start()
-        recipe.wait_applied()
-        _, port = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()
-
-        output = recipe.roll_out(f'hola"; listen 127.0.0.1:{port}; set $unused "')
-        assert "Address already in use" in output.partition("rolled back")[2], output
-        recipe.wait_applied()
-
-        output = recipe.roll_out(recipe.changes.good)
-        assert "committed" in output, output
-        recipe.wait_good_edit()
 
 
 def test_every_recipe_is_tested() -> None:
