@@ -528,7 +528,7 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
 
 
 def _quoted_like_overridden(text: str, path: Sequence[str], documents: Sequence[Any]) -> str:
-    """Leave an untyped text unquoted only if it overrides such a text, as ``off`` does ``on``."""
+    """Leave an untyped string unquoted only above a similar one, as ``off`` is above ``on``."""
     kind = unquoted_kind(text)
     is_alike = kind and kind == _unquoted_kind_of(_overridden(path, documents))
     return Unquoted(text) if is_alike else str(text)

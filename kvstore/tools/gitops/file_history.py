@@ -43,7 +43,7 @@ class _Edit(NamedTuple):
 
 
 class _Successors(NamedTuple):
-    """What became of a commit that does not lead to the source.
+    """The state of a commit that does not lead to the source.
 
     Attributes:
         is_rewritten: Whether the source's branch had it.

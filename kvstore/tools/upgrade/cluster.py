@@ -21,7 +21,7 @@ from kvstore.version import KVSTORE_VERSION
 
 
 class BackupKey(NamedTuple):
-    """What the command's own configuration says about the encryption of backups.
+    """The backup encryption in the command's own configuration.
 
     Attributes:
         is_chosen: Whether it has a key, or asks for plaintext.

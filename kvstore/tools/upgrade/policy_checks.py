@@ -86,7 +86,7 @@ def _gained_rules(policy: t.Policy, rules: t.Policy, gained: list[str]) -> Affec
 
 
 def private_keys(cluster: Cluster) -> Iterator[Result]:
-    """Find the private keys that will be masked although no policy says so."""
+    """Find the private keys that will be masked without a secret policy."""
     # A member of this release searches a private key only on request.
     with cluster.store.search(
         LABEL_END,

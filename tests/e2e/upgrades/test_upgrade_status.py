@@ -60,7 +60,7 @@ EDITED: Final = {
     "issuers/github": f"issuer: {GITHUB}\n{JWTS}",
     "routes/builds": "service: builds\nhost: builds.test\nallow: {consumers: [reports]}\n",
 }
-"""What an operator who follows the advice leaves in the editor."""
+"""The editor's text after an operator has followed the advice."""
 
 COMMANDS: Final = f"""
 put config/shop/port 80
