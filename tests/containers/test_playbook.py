@@ -51,6 +51,9 @@ pytestmark = [
 
 UNSUPPORTED_RELEASE: Final = "33da7cf8"
 """0.11.0, which cannot run beside this release."""
+MEMBERSHIP: Final = "operations/membership.md"
+REPLACEMENT: Final = "Replacing a member that lost its disk or machine"
+RECOVERY: Final = "operations/recovery.md"
 GATEWAYS: Final = ("n3", "n4")
 ADD_GATEWAYS: Final = """cat >>inventory <<EOF
 [kvstore_gateways]
@@ -551,6 +554,41 @@ class TestEncryptedCluster:
             operator.machines.run(wipe, on=name)
         output = operator.fail_without_change("-e ansible_control_path=none")
         assert "no member's data or installation on n1, n2, n3" in output
+
+
+@pytest.mark.release
+class TestRecovery:
+    """The runbooks on a cluster that the playbook has installed, and that it then manages again."""
+
+    def test_lost_machine_is_replaced(self, operator: Operator) -> None:
+        machines = operator.machines
+        operator.type(*INSTALLATION, f"{ARCHIVE}/install.sh")
+        operator.kvstore("put kept value")
+        operator.type(
+            "ssh-keygen -R 10.0.0.2; echo export KVSTORE_CONFIG=prod/admin.yaml >variables"
+        )
+        machines.reinstall("n2", WITH_ANSIBLE)
+        machines.wait("! kvstore upgrade status n1")
+        _, (replace, _, start, _) = blocks(MEMBERSHIP, REPLACEMENT)
+        operator.type(f"({replace} && touch replaced) >replacement.log 2>&1 &")
+        machines.wait("cat replacement.log; ls prod/.replaced/n2 prod/n2/kvstore.yaml")
+        machines.follow([*blocks(RECOVERY, "Reinstalling a machine")[0], start])
+        machines.wait("cat replacement.log; test -e replaced")
+        operator.play("-e ansible_control_path=none")
+        assert_complete(operator)
+        assert machines.run("cat /etc/kvstore/crl.pem", on="n3") == operator.type(
+            "cat prod/crl.pem"
+        )
+        assert operator.kvstore("get kept").split() == ["kept", "value"]
+
+    def test_backup_is_restored(self, operator: Operator) -> None:
+        operator.kvstore("snapshot save backup.db")
+        operator.kvstore("put kept later")
+        operator.machines.follow(*blocks(RECOVERY, "Restoring"))
+        operator.machines.wait("kvstore endpoint health --cluster && kvstore upgrade status n1")
+        operator.play("-e ansible_control_path=none")
+        assert_complete(operator)
+        assert operator.kvstore("get kept").split() == ["kept", "value"]
 
 
 @pytest.mark.release
