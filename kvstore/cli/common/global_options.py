@@ -27,8 +27,8 @@ PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 _HTTPS_REQUIRED: Final = "This port requires HTTPS"
-_SLOW_RESPONSE: Final = re.compile(r"no response from [^;]*timed out")
 """The start of a TLS port's response to plain HTTP, which has no error code."""
+_SLOW_RESPONSE: Final = re.compile(r"no response from [^;]*timed out")
 
 FORMS: Final = ("simple", "json", "fields", "protobuf", "table")
 RESPONSE_FORMS: Final = ("simple", "json", "fields", "protobuf")
