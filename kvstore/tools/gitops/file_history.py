@@ -240,8 +240,12 @@ class FileHistory:
             return [head if head and self._leads_to(own, [head]) else own]
         if self._branch:
             return [own]
-        options = ("--format=%(objectname)", "--contains", own, "refs/heads/")
-        return [own, *self._git.run("for-each-ref", *options).split()]
+        options = ("--format=%(refname)", "--contains", own, "refs/heads/")
+        return [own, *filter(self._has_moved, self._git.run("for-each-ref", *options).split())]
+
+    def _has_moved(self, branch: str) -> bool:
+        """Exclude the branch that ``git clone`` leaves, after which a late CI job detaches HEAD."""
+        return bool(self._git.run("rev-list", "--walk-reflogs", "--skip=1", "-1", branch, "--"))
 
     @cached_property
     def _branch(self) -> str:

@@ -246,6 +246,16 @@ def test_detached_checkout_rolls_back_only_a_local_branch(db, first):
     assert (first.apply(), stored(db)["rps"]) == ((0, ""), "100")
 
 
+@pytest.mark.parametrize("has_reflog", ["true", "false"])
+def test_late_job_that_clones_and_checks_out_its_commit_undoes_nothing(db, first, has_reflog):
+    first.apply(mode="one", rps=50)
+    job = first.clone(f"--config=core.logAllRefUpdates={has_reflog}")
+    git(job.top, "switch", "--detach", "HEAD~1")
+    code, err = job.apply()
+    assert (code, stored(db)["rps"]) == (1, "50")
+    assert "if this is a rollback, pass --force" in err
+
+
 @pytest.mark.parametrize("first", ["file"], indirect=True)
 def test_file_keeps_its_history_when_it_moves(db, first):
     git(first.top, "switch", "--create", "feature")
