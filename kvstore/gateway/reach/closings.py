@@ -9,6 +9,7 @@ from kvstore.gateway.reach.inheritance import whole_rules
 from kvstore.gateway.reach.prober import is_within
 from kvstore.gateway.reach.samples import common_requests
 from kvstore.gateway.routing.access import Scope
+from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
 
@@ -53,12 +54,31 @@ def mixed_audiences(change: RouteChange) -> Iterator[str]:
         for source, sample in product(sources, samples):
             outer = with_allow.find(sample.host, sample.parts, sample.head)
             if outer and outer.services & route.services and _is_other_audience(outer, source):
-                allow = allow_text(outer.policy.rules) if outer.policy.rules else f"allow: {ANYONE}"
+                allow = _neutral_allow(after, route, outer)
                 yield (
                     f"route {name} has no allow, so it inherits that of route {source.name}, and "
-                    f"rejects callers that route {outer.name} admits; add '{allow}' to route {name}"
+                    f"rejects callers that route {outer.name} admits; move its settings to route "
+                    f"{outer.name}" + (f", or add '{allow}' to route {name}" if allow else "")
                 )
                 break
+
+
+def _neutral_allow(table: RoutingTable, route: GatewayRoute, outer: GatewayRoute) -> str:
+    """Return an ``allow`` with which a route keeps every audience, or "" if there is none.
+
+    It becomes a rule for the route's paths on the other hosts too, so it must list their callers.
+    """
+    if outer.admits_anyone:
+        return f"allow: {ANYONE}"
+    scope, consumers, groups = Scope.of(route), set[str](), set[str]()
+    for other in (it for service in route.services for it in table.routes.by_service[service]):
+        if other.has_allow and Scope.of(other).contains(scope):
+            rules = other.policy.rules
+            if not rules or Scope.of(other) != Scope.of(outer):
+                return ""
+            consumers |= rules.consumers
+            groups |= rules.groups
+    return allow_text(Rules(consumers=frozenset(consumers), groups=frozenset(groups)))
 
 
 def _is_other_audience(route: GatewayRoute, source: GatewayRoute) -> bool:

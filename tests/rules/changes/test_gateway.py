@@ -131,8 +131,8 @@ AUDIENCES = Rule(
     },
     ways=WRITES,
     outcomes=[
-        Rejected("both rules", (NEW_KEY, CHECKOUT, False), r"add 'allow: \{groups: \[staff\]\}'"),
-        written("own allow", NEW_KEY, CHECKOUT + "allow: {groups: [staff]}"),
+        Rejected("both rules", (NEW_KEY, CHECKOUT, False), r"add .*\[services, staff\]"),
+        written("own allow", NEW_KEY, CHECKOUT + "allow: {groups: [services, staff]}"),
     ],
 )
 DELETED = Rule(

@@ -14,10 +14,13 @@ from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.closings import closed_routes, mixed_audiences, routes_without_login
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
+from kvstore.gateway.reach.samples import Sample
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
 from tests.kvstore.gateway.routing.support import ROUTES, named_table, table_of
+
+BOTH = "allow: {groups: [services, staff]}"
 
 
 def change_of(stored: str | RoutingTable, edits: str) -> RouteChange:
@@ -154,10 +157,11 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
 @pytest.mark.parametrize(
     ("stored", "edits", "advice"),
     [
-        ("staff calls", "export", "allow: {groups: [staff]}"),
-        ("staff export", "calls", "allow: {groups: [staff]}"),
-        ("", "staff partners export", "allow: {groups: [staff]}"),
-        ("partners open-admin", "export", "allow: anyone"),
+        ("staff calls", "export", f"staff, or add '{BOTH}' to route export"),
+        ("staff export", "calls", f"staff, or add '{BOTH}' to route export"),
+        ("partners open-admin", "export", "open-admin, or add 'allow: anyone' to route export"),
+        ("staff calls public", "export", "staff"),
+        ("staff calls tenant", "export", "staff"),
         ("staff", "export", ""),
         ("staff admin", "export", ""),
         ("staff export", "admin", ""),
@@ -174,8 +178,20 @@ def test_route_that_locks_out_the_audience_around_it_is_found(
 ) -> None:
     problems = list(mixed_audiences(change_of(stored, edits)))
     assert [it.partition("; ")[2] for it in problems] == (
-        [f"add '{advice}' to route export"] if advice else []
+        [f"move its settings to route {advice}"] if advice else []
     )
+
+
+def test_advised_allow_keeps_every_audience_and_can_be_deleted() -> None:
+    table = named_table("staff partners calls")
+    (problem,) = mixed_audiences(change_of(table, "export"))
+    text = f"{{{ROUTES['export']}, {problem.split("'")[1]}}}"
+    added = RouteChange(table, {"export": read_route("export", text.encode())})
+    for host, group in ((b"a.test", "staff"), (b"b.test", "partners"), (b"web", "services")):
+        access = added.after.access(Sample(host, (b"admin", b"export"), b"GET", ()))
+        assert access is not None
+        assert [group in rules.groups for _, rules in access.rules] == [True] * len(access.rules)
+    assert opened(change_of(added.after.table, "-export")) == ""
 
 
 @pytest.mark.parametrize(
