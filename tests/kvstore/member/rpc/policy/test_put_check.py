@@ -31,7 +31,7 @@ def test_warning_predicts_whether_a_format_fails() -> None:
         ):
             response = await cluster.up[0].call("policy_validate", asking(key))
             is_new = (await client("GET", f"/v1/kv/{key}")).status == 404
-            assert (await client("PUT", f"/v1/kv/{key}", b"1")).status in (200, 201)
+            await cluster.up[0].put(key.encode(), b"1")
             target = f"/v1/config?prefix={key.partition('/')[0]}/&format="
             failing = {
                 name for name in formats if (await client("GET", target + name)).status == 409
