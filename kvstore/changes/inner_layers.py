@@ -50,5 +50,6 @@ def check_inner_layers(request: t.ChangeRequest, response: t.ChangeResponse) -> 
         raise conflict(
             ErrorKind.EMPTIES_LAYER,
             f"the source has no keys for {some_keys(layers)}. Nothing was written; check the "
-            f"prefix '{escape_bytes(response.prefix)}'. If it is right, {how_to_force(request)}",
+            f"prefix '{escape_bytes(response.prefix)}'. If it is right, delete those keys "
+            f"first, or {how_to_force(request)}",
         )

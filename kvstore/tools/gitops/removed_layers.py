@@ -35,10 +35,13 @@ def _had(source: SourceKeys, change: t.PlannedKey) -> bool:
 
 
 def _may_have_had(source: SourceKeys, change: t.PlannedKey) -> bool:
-    """Check whether a source without history is of the kind that wrote a key."""
+    """Check whether a source whose history is missing or amended may have written a key."""
     assert change.before is not None, "only a stored key is deleted"
     if source.history is None:
         # A key from a configuration file has a rank, and one from a folder does not.
         return source.is_folder and not Hint.decode(change.before.hint).rank
     commit = change.before.commit.removesuffix(DIRTY)
-    return bool(commit) and source.history.has_commit(commit) is None
+    if not commit:
+        return False
+    name = change.key.removeprefix(source.prefix)
+    return source.history.has_commit(commit) is None or source.history.has_replaced(commit, name)

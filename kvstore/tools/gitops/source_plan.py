@@ -59,6 +59,9 @@ class SourcePlan(NamedTuple):
     def check(self) -> None:
         """Raise a ``StaleSourceError`` or a ``RejectedError`` if the plan must not be made."""
         if problem := self.staleness():
+            # Its advice may be to force the plan, which would skip this rejection too.
+            if self.rejection is not None:
+                problem += f". Before you force it, see its other problem: {self.rejection}"
             raise StaleSourceError(f"nothing was written: {problem}")
         if self.rejection is not None:
             raise self.rejection

@@ -109,6 +109,33 @@ def test_tree_empties_only_a_layer_that_came_from_it(site, monkeypatch, tmp_path
             site.cli(command)
 
 
+def test_amended_commit_may_rename_a_layer(site, monkeypatch, tmp_path):
+    isolate(monkeypatch, tmp_path)
+    top, command = tmp_path / "first", "apply first/svc --prefix svc/ --prune --yes"
+    commit(top, {"svc/a/port": "1", "svc/a/host": "db"})
+    commit(top, {"svc/b/port": "1"})
+    site.cli(command)
+    read(site)
+    git(top, "mv", "svc/b", "svc/c")
+    git(top, "commit", "--amend", "--message=renamed")
+    with pytest.raises(RejectedError, match=EMPTIES):
+        site.cli("apply first/svc/a --prefix svc/ --prune --yes")
+    site.cli(command)
+    assert [item.key for item in site.db.items("svc/b/")] == ["svc/b/"]
+
+
+def test_stale_source_also_names_the_layers_that_it_would_empty(site, monkeypatch, tmp_path):
+    isolate(monkeypatch, tmp_path)
+    top = tmp_path / "first"
+    commit(top, {"svc/a/port": "1"})
+    git(top, "clone", top.as_uri(), tmp_path / "second")
+    commit(top, {"svc/b/port": "1"})
+    site.cli("apply first/svc --prefix svc/ --yes")
+    read(site)
+    with pytest.raises(RejectedError, match=f"(?s)Before you force it.*{EMPTIES}"):
+        site.cli("apply second/svc/a --prefix svc/ --prune --yes")
+
+
 def test_section_can_be_removed_from_a_stamped_export(site):
     serve(site)
     text = site.cli("export --format document svc/ -")
