@@ -193,7 +193,7 @@ class FileHistory:
 
     def _log_across_renames(self) -> Iterator[_Edit]:
         """Yield the source's edits. Those of a single file continue under its former names."""
-        revisions, path = self._tips, self._location
+        revisions, path = [self._tip], self._location
         while path and (edits := list(self._log(revisions, path))):
             yield from edits
             added = next((it.commit for it in edits if not (it.old_blob or it.is_merge)), "")
@@ -230,34 +230,21 @@ class FileHistory:
         return {}
 
     @cached_property
-    def _tips(self) -> list[str]:
-        """The newest commits that the source has seen.
+    def _tip(self) -> str:
+        """The newest commit that the source has seen. A rollback may name an ancestor of HEAD.
 
-        A rollback may name an ancestor of HEAD, or detach HEAD at one of a local branch.
+        A detached HEAD has seen nothing later, because a late CI job also checks out an old commit.
         """
         own, head = self._commit.id, self._resolve("HEAD")
-        if head != own:
-            return [head if head and self._leads_to(own, [head]) else own]
-        if self._branch:
-            return [own]
-        options = ("--format=%(refname)", "--contains", own, "refs/heads/")
-        return [own, *filter(self._has_moved, self._git.run("for-each-ref", *options).split())]
-
-    def _has_moved(self, branch: str) -> bool:
-        """Exclude the branch that ``git clone`` leaves, after which a late CI job detaches HEAD."""
-        return bool(self._git.run("rev-list", "--walk-reflogs", "--skip=1", "-1", branch, "--"))
-
-    @cached_property
-    def _branch(self) -> str:
-        """The branch that is checked out, or an empty string."""
-        return self._git.run("symbolic-ref", "--quiet", "HEAD", may_find_nothing=True).strip()
+        return head if head and head != own and self._leads_to(own, [head]) else own
 
     @cached_property
     def _former_tips(self) -> list[str]:
         """The latest commits at which the source's branch has been, if it is checked out."""
-        if not self._branch or self._resolve("HEAD") != self._commit.id:
+        branch = self._git.run("symbolic-ref", "--quiet", "HEAD", may_find_nothing=True).strip()
+        if not branch or self._resolve("HEAD") != self._commit.id:
             return []
-        options = ("--walk-reflogs", f"--max-count={_REFLOG_MAX}", self._branch, "--")
+        options = ("--walk-reflogs", f"--max-count={_REFLOG_MAX}", branch, "--")
         return self._git.run("rev-list", *options).split()
 
     @cached_property
@@ -267,7 +254,7 @@ class FileHistory:
     def _contains(self, commit: str) -> bool:
         if commit == self._commit.id or self._leads_to(commit, [self._commit.id]):
             return True
-        return self._tips != [self._commit.id] and self._leads_to(commit, self._tips)
+        return [self._tip] != [self._commit.id] and self._leads_to(commit, [self._tip])
 
     def _leads_to(self, commit: str, tips: Sequence[str]) -> bool:
         """Check whether a commit, which this clone may lack, is an ancestor of one of some."""

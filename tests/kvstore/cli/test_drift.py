@@ -236,20 +236,10 @@ def test_amended_commit_passes_but_a_rewound_branch_does_not(db, first):
     assert (first.apply(mode="one", rps=45), stored(db)["rps"]) == ((0, ""), "45")
 
 
-def test_detached_checkout_rolls_back_only_a_local_branch(db, first):
-    second = first.clone()
+@pytest.mark.parametrize("is_new_clone", [True, False])
+def test_late_job_that_checks_out_its_commit_undoes_nothing(db, first, is_new_clone):
     first.apply(mode="one", rps=50)
-    git(second.top, "fetch")
-    git(second.top, "switch", "--detach")
-    assert (second.apply()[0], stored(db)["rps"]) == (1, "50")
-    git(first.top, "switch", "--detach", "HEAD~1")
-    assert (first.apply(), stored(db)["rps"]) == ((0, ""), "100")
-
-
-@pytest.mark.parametrize("has_reflog", ["true", "false"])
-def test_late_job_that_clones_and_checks_out_its_commit_undoes_nothing(db, first, has_reflog):
-    first.apply(mode="one", rps=50)
-    job = first.clone(f"--config=core.logAllRefUpdates={has_reflog}")
+    job = first.clone() if is_new_clone else first
     git(job.top, "switch", "--detach", "HEAD~1")
     code, err = job.apply()
     assert (code, stored(db)["rps"]) == (1, "50")
