@@ -254,7 +254,7 @@ class FileHistory:
     def _contains(self, commit: str) -> bool:
         if commit == self._commit.id or self._leads_to(commit, [self._commit.id]):
             return True
-        return [self._tip] != [self._commit.id] and self._leads_to(commit, [self._tip])
+        return self._tip != self._commit.id and self._leads_to(commit, [self._tip])
 
     def _leads_to(self, commit: str, tips: Sequence[str]) -> bool:
         """Check whether a commit, which this clone may lack, is an ancestor of one of some."""
