@@ -198,7 +198,7 @@ class TestDefaults:
         assert_not_recovered_again(release, before)
 
     def test_reinstallation_keeps_the_data(self, release: Release) -> None:
-        # Helm's own --wait can give up at once on a StatefulSet that is still terminating.
+        # Helm's own --wait can fail immediately on a StatefulSet that is still terminating.
         release.run("helm uninstall kvstore")
         release.run(f"kubectl wait {TIMEOUT} --for=delete pod {MEMBERS}")
         release.install(SMALL)

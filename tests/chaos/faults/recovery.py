@@ -131,7 +131,7 @@ def _restart(world: World, variables: Mapping[str, object]) -> None:
 
 
 def fill_quota(world: World, rng: random.Random, *members: ChaosMember) -> bool:
-    """Overwrite one key until its history exceeds the quota. Nobody compacts, yet writes go on."""
+    """Overwrite one key until its history exceeds the quota. Writes must resume unaided."""
     with Client([member.client_url for member in world.voters]) as client:
         quota = client.status().dbSize + ROOM_BYTES
         settings = {"CHAOS_KEPT_HISTORY": KEPT_HISTORY_SECONDS}
