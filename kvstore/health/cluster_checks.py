@@ -326,9 +326,10 @@ def _unfinalized(cluster: ClusterHealth) -> Iterator[Problem]:
             title=f"The upgrade is not finalized: the cluster uses state format {current}, not "
             f"{newest}",
             advice=f"You can still roll back, but {rollback_range(current)}. Changes "
-            f"that need format {newest} stay off. Once every member runs the new version and you "
-            "want to keep it, finalize the upgrade. That cannot be undone.",
-            command="kvstore upgrade finalize",
+            f"that need format {newest} stay off. Once the members, the gateways and the backup "
+            "jobs run the new version and you want to keep it, finalize the upgrade. That cannot "
+            "be undone. This command names the next step.",
+            command="kvstore upgrade status",
             runbook="docs/operations/upgrades.md#finalizing",
         )
 

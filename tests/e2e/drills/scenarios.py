@@ -455,7 +455,7 @@ def upgrade(site: Site) -> None:
             assert last_step.startswith("nothing")
             return
         assert "upgrade finalize" in last_step
-        assert site.first_advice("upgrade-not-finalized").endswith("$ kvstore upgrade finalize")
+        assert site.first_advice("upgrade-not-finalized").endswith("$ kvstore upgrade status")
         assert "Raised the state format" in site.operator.follow(UPGRADES, "Finalizing")
 
 
