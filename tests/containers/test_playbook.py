@@ -685,10 +685,16 @@ class TestTakeover:
         machines.run("ls /var/lib/kvstore-backup/*.backup", on="n1")
         assert_no_temporary_files(operator)
 
-    def test_rollback_is_not_stopped_by_an_item(self, operator: Operator) -> None:
+    def test_rollback_stops_only_for_its_own_items(self, operator: Operator) -> None:
         operator.type(r"printf '[kvstore_gateways]\nn3\n' >>inventory")
         operator.play()
+        operator.kvstore("policy set vault/db/ --keep-history 5")
+        operator.kvstore("policy set vault/ --secret")
         operator.type(ROLLBACK[0])
+        output = operator.fail_without_change("-e kvstore_rollback_to=old")
+        assert "- inheriting-policy:vault/db/" in output
+        assert "private-key" not in output
+        operator.kvstore("policy set vault/db/ --secret")
         operator.type(ROLLBACK[1])
         for name, unit in self.UNITS:
             assert operator.running_release(name, unit).startswith(PREVIOUS_VERSION)

@@ -38,6 +38,7 @@ class Kind(enum.StrEnum):
     ANY_CONSUMER = "any-consumer"
     BACKUP_KEY = "backup-key"
     SIGNAL_VARIABLES = "signal-variables"
+    INHERITING_POLICY = "inheriting-policy"
 
 
 class Affected(NamedTuple):

@@ -42,7 +42,7 @@ CHECKS: Final[dict[Step, dict[Kind, Check]]] = {
         Kind.EMPTY_LAYER: reader_checks.empty_layers_of_instances,
         Kind.SIGNAL_VARIABLES: reader_checks.signals_with_variables,
     },
-    Step.ROLLBACK: {Kind.NESTED_POLICY: policy_checks.inherited_rules},
+    Step.ROLLBACK: {Kind.INHERITING_POLICY: policy_checks.inherited_rules},
 }
 
 

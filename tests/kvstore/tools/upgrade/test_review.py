@@ -136,7 +136,7 @@ def test_inherited_rules_are_listed_while_a_rollback_is_possible(db: Store) -> N
     assert [each.step for each in findings(db)] == [Step.MEMBERS]
     assert findings(db, member(KVSTORE_VERSION, state_format=9)) == []
     (finding,) = findings(db, member(KVSTORE_VERSION))
-    assert (finding.step, finding.id) == (Step.ROLLBACK, "nested-policy:app/db/")
+    assert (finding.step, finding.id) == (Step.ROLLBACK, "inheriting-policy:app/db/")
     assert isinstance(finding.result, Affected)
     assert "only inherits the schema of app/, masking" in finding.result.problem
     assert finding.result.command == "kvstore policy set app/db/ --secret"

@@ -1,12 +1,14 @@
 ---
 # check_backup_key.yml covers the step `backups`, because only the machines know whether they have a key.
-- name: List the items that the upgrade affects
+- name: List the items that the upgrade or rollback affects
   ansible.builtin.command:
     argv: "{{ kvstore_admin + ['upgrade', 'status'] + kvstore_steps + kvstore_accepted | map('regex_replace', '^', '--accept=') | list }}"
   vars:
     kvstore_moving: "{{ kvstore_selected | selectattr('gets_new_rules') | list }}"
+    kvstore_is_returning: >-
+      {{ not kvstore_is_beyond_previous and kvstore_selected | selectattr('kind', '==', 'member') | selectattr('is_outdated') | list | length > 0 }}
     kvstore_steps: >-
-      {{ kvstore_moving | map(attribute='kind') | unique
+      {{ ['--before=rollback'] if kvstore_is_returning else kvstore_moving | map(attribute='kind') | unique
       | map('extract', {'member': '--before=members', 'gateway': '--before=gateways'}) | list }}
     # The cluster cannot tell a member that has turned early compaction off from one with the old default.
     kvstore_undecided: >-
@@ -25,6 +27,6 @@
   ansible.builtin.fail:
     msg: |-
       {{ kvstore_items.stdout or kvstore_items.stderr }}
-      Nothing was upgraded. Fix the items, and run this again. To accept items as they are, add -e kvstore_upgrade_accept=ID,ID.
+      No release was changed. Fix the items, and run this again. To accept items as they are, add -e kvstore_upgrade_accept=ID,ID.
       See {{ kvstore_docs }}/operations/ansible.md#items-that-an-upgrade-affects.
   when: kvstore_items is not skipped and kvstore_items.rc != 0
