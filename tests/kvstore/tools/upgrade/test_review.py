@@ -84,7 +84,8 @@ def test_member_that_is_down_is_unchecked(db: Store) -> None:
 
 def test_nothing_passes_without_a_leader(db: Store) -> None:
     listed = findings(db, member(leader=""))
-    assert {each.kind for each in listed} == set(Kind) - {Kind.EARLY_COMPACTION, Kind.BACKUP_KEY}
+    inapplicable = {Kind.EARLY_COMPACTION, Kind.BACKUP_KEY, Kind.INHERITING_POLICY}
+    assert {each.kind for each in listed} == set(Kind) - inapplicable
     assert {each.result for each in listed} == {
         Unchecked("", "a read failed: etcdserver: no leader")
     }
