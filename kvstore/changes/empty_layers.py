@@ -55,7 +55,12 @@ async def _find_emptied(host: Host, writes: KeyChanges) -> list[bytes]:
 def mark_notice(layer: bytes) -> t.Notice:
     """Say why a change also writes a layer's mark."""
     text = f"this change leaves {escape_bytes(layer)} without properties, so it marks it as empty"
-    return t.Notice.info(t.NoticeKind.PLAN, text)
+    return t.Notice("info", t.NoticeKind.PLAN, text, layer)
+
+
+def marked_layers(response: t.ChangeResponse) -> list[bytes]:
+    """Return the layers whose marks the engine adds to a change."""
+    return [each.key for each in response.notices if each.kind == t.NoticeKind.PLAN and each.key]
 
 
 async def _is_emptied(reader: Reader, layer: bytes, deleted: set[bytes]) -> bool:

@@ -11,11 +11,14 @@ The syntax is etcdctl's: three sections, each ended by an empty line::
 
 import re
 import sys
+from functools import partial
 from typing import BinaryIO, Final
 
 import click
 
 import kvstore.types as t
+from kvstore.changes.client import run_change
+from kvstore.changes.empty_layers import marked_layers
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,
@@ -104,15 +107,19 @@ def txn(
         [request_of(line) for line in success],
         [request_of(line) for line in failure],
     )
+    change = partial(batch_change, request, force=force, unmask=unmask)
+    preview = t.ChangeResponse()
     if any(each.request_range is None for each in (*request.success, *request.failure)):
-        make_change(
-            client.transport, batch_change(request, force=force, unmask=unmask, dry_run=True)
-        )
+        preview = make_change(client.transport, change(dry_run=True))
     if dry_run:
         _show_dry_run(client, request, message)
         return
-    # The engine would send a batch, which has other limits than etcdctl's transaction.
-    response = client.txn(request.compare, request.success, request.failure)
+    # Only the engine writes types and marks, but its batch has other limits than a transaction.
+    if preview.hints or marked_layers(preview):
+        response = run_change(client.transport, change()).result
+        assert response is not None, "a batch has a result"
+    else:
+        response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
 
 

@@ -59,6 +59,9 @@ TYPE = Rule(
         "rest: ttl": lambda site, it: site.rest("PUT", f"/v1/kv/{it[0]}?ttl=1h&{it[2]}", it[1]),
         "rest: txn": lambda site, it: transact(site, *it),
         "cli": lambda site, it: site.cli(f"put {it[0]} {it[1]} {flag(it[2])}"),
+        "cli: txn": lambda site, it: site.cli(
+            f"txn {flag(it[2])}", f"\nput {it[0]} {it[1]}\n\n\n".encode()
+        ),
         "cli: edit": lambda site, it: edit(site, *it),
         "python": lambda site, it: site.python(lambda db: db.put(*it[:2], force=bool(it[2]))),
         "console": lambda site, it: console_put(site, *it),
