@@ -36,7 +36,7 @@ from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import TextError, decode_text
 
 SMALL_DOCUMENT_MAX: Final = 2
-"""A document of this many properties can be replaced by any other."""
+"""A document of this many properties can be replaced by any other that has a value."""
 
 _NOT_A_MERGE_PATCH: Final = (
     "JSON Patch (RFC 6902) is not supported; send a JSON Merge Patch (RFC 7396), which is an "
@@ -217,7 +217,8 @@ def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> K
     # A secret that the file lacks is no evidence that the prefix is right.
     unnamed = [key for key in plan.kept_secrets if _property_of(key[len(prefix) :]) not in kept]
     total = sum(map(len, stored.values())) - len(unnamed)
-    if total <= SMALL_DOCUMENT_MAX or 2 * len(lost) <= total:
+    has_values = any(leaf.name or leaf.value for leaf in body.leaves)
+    if (has_values and total <= SMALL_DOCUMENT_MAX) or 2 * len(lost) <= total:
         return None
     return conflict(
         ErrorKind.DELETES_MOST,

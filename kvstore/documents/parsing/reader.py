@@ -50,7 +50,7 @@ FLAT_FORMATS: Final = ("env", "dotenv", "properties", "ini")
 _JSON_START: Final = re.compile(r"\s*+(?://.*+\s*+|(?>/\*[\s\S]*?\*/)\s*+)*+[{\[]")
 _COMMENTS: Final = {"json": r"//.*|/\*[\s\S]*?\*/", "ini": "[#;].*", "properties": "[#!].*"}
 _ONLY_COMMENTS: Final = Table([Entry(b"", Scalar(b""))])
-"""A file with only comments is the key that marks an empty layer. The planner deletes nothing."""
+"""A file with only comments is the key that marks an empty layer."""
 _CONFLICT: Final = re.compile(r"^<{7} ", re.MULTILINE)
 
 

@@ -91,11 +91,10 @@ def plan_changes(
     replaced: Collection[bytes] = ()
     if source.contents:
         source = _with_exact_files(source, listing, options.file_layers)
-    is_blank = source.has_types and source.values == {b"": b""}
-    if is_blank:
-        # A file with only comments creates its layer, but changes no key.
-        names = [key.removeprefix(source.prefix) for key in listing.items]
-        source = source._replace(values={} if names else source.values, hints={}, untouched=names)
+    if source.has_types and source.values == {b"": b""}:
+        # A file with only comments is its layer's mark, unless the layer keeps its keys.
+        keeps_keys = bool(listing.items) and not prune
+        source = source._replace(values={} if keeps_keys else source.values, hints={})
     elif source.has_types:
         source, replaced = _as_stored(source, listing, options)
     values = Layer.of(source.prefix, source.values, {}).values
@@ -138,7 +137,7 @@ def plan_changes(
     )
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += map(_warning_notice, (*syntax_warnings(files), *warnings))
-    is_empty = not is_blank and len(wanted) == len(reserved)
+    is_empty = len(wanted) == len(reserved)
     return ChangeSet(
         changes,
         kept_keys,

@@ -89,9 +89,9 @@ def test_file_that_cannot_be_written_back_leads_to_its_folder(
     assert stored(db)["folder/" + name.replace("%2E", ".")] == text
 
 
-def test_file_with_only_comments_prunes_nothing(run, db, tmp_path):
+def test_file_with_only_comments_empties_its_layer(run, db, tmp_path):
     (file := tmp_path / "app.yaml").write_text("# port: 80\n")
     db.put("old/port", "80")
     for prefix in ("old/", "new/"):
         assert run("apply", "-y", "--prune", f"--prefix={prefix}", str(file))[0] == 0
-    assert stored(db) == {"new/": "", "old/port": "80"}
+    assert stored(db) == {"new/": "", "old/": ""}

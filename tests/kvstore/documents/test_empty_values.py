@@ -19,11 +19,19 @@ COMMENTS = {
 
 
 @pytest.mark.parametrize("name", COMMENTS)
-def test_file_with_only_comments_creates_a_layer_but_deletes_nothing(name):
+def test_file_with_only_comments_is_an_empty_layer(name):
     new, old = Prefix(), Prefix({"a": "1"})
     new.write(COMMENTS[name], name)
     assert (new.values, new.merged("json")) == ({PREFIX: b""}, "{}\n")
-    assert new.write(COMMENTS[name], name) == old.write(COMMENTS[name], name) == []
+    assert new.write(COMMENTS[name], name) == old.write(COMMENTS[name], name, keep=True) == []
+    old.write(COMMENTS[name], name)
+    assert old.values == new.values
+
+
+def test_file_with_only_comments_replaces_a_file_that_is_stored_whole():
+    prefix = Prefix({"": "port: 80\n"})
+    prefix.write("# port: 80\n", "yaml")
+    assert prefix.values == {PREFIX: b""}
 
 
 def test_editor_rejects_a_file_with_only_comments():
