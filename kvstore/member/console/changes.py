@@ -14,10 +14,11 @@ from kvstore import types as t
 from kvstore.changes.client import ClientHost, change
 from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.changes.send import Send
-from kvstore.errors import ConfigError, KvError
+from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.json.encode import encode
 from kvstore.member.console.listings import KEYS_MAX
+from kvstore.member.console.queries import detach
 from kvstore.member.rpc.context import CallContext
 from kvstore.types.prefixes import check_all_keys
 
@@ -28,6 +29,11 @@ VALUES_MAX: Final = 8 * KEYS_MAX
 
 
 class _Host(ClientHost):
+    done = total = 0
+
+    def progress(self, done: int, total: int) -> None:
+        self.done, self.total = done, total
+
     def check_read(self, keys: Sequence[t.PastKey], /) -> None:
         size = sum(len(it.value) for each in keys for it in (each.past, each.current) if it)
         if len(keys) > KEYS_MAX or size > BYTES_MAX:
@@ -47,7 +53,15 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
         if deletion := operation.request_delete_range:
             check_all_keys(deletion.key.removeprefix(b"\0"), all_keys=True, spelling="'all_keys'")
     host = _Host(send, None, has_message=bool(caller.message), is_emergency=caller.emergency)
-    response = await change(host, request)
+    if not request.dry_run:
+        await detach()
+    try:
+        response = await change(host, request)
+    except KvError as error:
+        if host.total > 1 and not ErrorKind.KEYS_CHANGED.matches(error):
+            applied = f"{host.done} of {host.total} transactions were applied"
+            raise KvError(error.code, f"{error.message}; {applied}", hint=error.hint) from None
+        raise
     if request.dry_run:
         # The warnings say why the routes cannot be read.
         with suppress(KvError):

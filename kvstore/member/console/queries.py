@@ -1,4 +1,4 @@
-"""Runs the console's requests that read the store, as the caller and off the event loop."""
+"""Runs the console's reads and changes of the store, as the caller and off the event loop."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -22,6 +22,19 @@ PENDING_MAX: Final = 16
 """Maximum number of queries that are running or queued."""
 
 JSON_HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
+
+_DETACHED: Final[set[asyncio.Task[Any] | None]] = set()
+"""The tasks of the queries that continue if their browser leaves."""
+
+
+async def detach() -> None:
+    """Let the calling query finish even if its browser leaves, which otherwise cancels it."""
+    from kvstore.member.rpc.documents.worker import on_loop
+
+    async def keep() -> None:
+        _DETACHED.add(asyncio.current_task())
+
+    await on_loop(keep)
 
 
 class Queries:
@@ -62,11 +75,19 @@ class Queries:
         async def encoded() -> bytes:
             return msgspec.json.encode(await query(send))
 
+        workers = self._service.handlers.document_edits.workers
+        task = asyncio.create_task(drive(workers, caller.address, encoded))
         self._pending += 1
+        task.add_done_callback(self._release)
         try:
-            body = await drive(
-                self._service.handlers.document_edits.workers, caller.address, encoded
-            )
+            await asyncio.wait([task])
         finally:
-            self._pending -= 1
-        return HttpResponse(body, None, 200, JSON_HEAD)
+            if task not in _DETACHED:
+                task.cancel()
+        return HttpResponse(task.result(), None, 200, JSON_HEAD)
+
+    def _release(self, task: asyncio.Task[bytes]) -> None:
+        self._pending -= 1
+        _DETACHED.discard(task)
+        if not task.cancelled():
+            task.exception()  # Otherwise, asyncio logs the error of a detached query.

@@ -1,15 +1,26 @@
 """``POST /ui/change`` and ``POST /ui/convert/hints``, which may exceed one call."""
 
 import base64
+import queue
+import threading
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
+from unittest import mock
 
 import pytest
 
 from kvstore import types as t
 from kvstore.client import op
+from kvstore.errors import ErrorKind
+from kvstore.member.api.json.encode import encode
 from kvstore.member.console import changes, listings
+from kvstore.member.console.queries import Queries
+from tests.e2e.processes import wait_for
 from tests.rules.changes.site import RejectedError
 
 LARGE = t.KeysSource([t.SourceKey(b"%d" % number, b"x" * 900_000) for number in range(2)])
+THREE = t.KeysSource([*LARGE.keys, t.SourceKey(b"2", b"x" * 900_000)])
 
 
 def b64(text: str) -> str:
@@ -76,3 +87,56 @@ def test_hints_are_read_up_to_the_limit(site, monkeypatch):
     monkeypatch.setattr(listings, "KEYS_MAX", 1)
     with pytest.raises(RejectedError, match="choose a longer prefix"):
         site.console("POST", "/ui/convert/hints", {"prefix": b64("shop/")})
+
+
+def on_second_transaction(site, action):
+    """Call ``action(proceed, reply)`` on the member's loop instead of writing mail/1 alone."""
+    batch = site.server.service.batch
+
+    def intercept(request, caller, reply):
+        if [each.request_put.key for each in request.success] == [b"mail/1"] and has_begun:
+            return action(partial(batch, request, caller, reply), reply)
+        # The probes of a transaction's size come first, and have no effect.
+        if not request.success:
+            has_begun.append(True)
+        return batch(request, caller, reply)
+
+    has_begun = []
+    return mock.patch.object(site.server.service, "batch", intercept)
+
+
+def test_split_change_is_finished_after_the_browser_leaves(site):
+    held = queue.SimpleQueue[object]()
+    body = encode(t.ChangeRequest(b"mail/", keys=THREE))
+    headers = {"Origin": site.url, "X-Kvstore-Console": "1", "Content-Type": "application/json"}
+    cancelled, run = threading.Event(), Queries.run
+
+    async def watched(*arguments):
+        try:
+            return await run(*arguments)
+        finally:
+            cancelled.set()
+
+    async def resume(proceed):
+        proceed()
+
+    with (
+        on_second_transaction(site, lambda proceed, _: held.put(proceed)),
+        mock.patch.object(Queries, "run", watched),
+    ):
+        with closing(HTTPConnection(site.url.removeprefix("http://"))) as connection:
+            connection.request("POST", "/ui/change", body, headers)
+            proceed = held.get(timeout=30)
+        assert cancelled.wait(30)
+        site.server.run(resume(proceed))
+        wait_for("the last key is written", lambda: site.db.get("mail/2") is not None, 10)
+
+
+def test_split_change_that_fails_says_how_much_was_written(site):
+    failure = ErrorKind.PERMISSION_DENIED.error()
+    with (
+        on_second_transaction(site, lambda _, reply: reply(failure)),
+        pytest.raises(RejectedError, match="1 of 3 transactions were applied"),
+    ):
+        site.change(t.ChangeRequest(b"mail/", keys=THREE))
+    assert list(site.contents()) == ["mail/0"]

@@ -54,9 +54,9 @@ export function planForm(entries, { request: planned, signal, verb, prefix, abou
     fill(button, `${labelOf(verb, chosen)}…`);
   }
 
-  function showFailure(error) {
+  function showFailure(error, advice) {
     if (signal.aborted) throw error;
-    fill(outcome, errorBox(error), retry);
+    fill(outcome, errorBox(error), advice, retry);
     return null;
   }
 
@@ -78,8 +78,9 @@ export function planForm(entries, { request: planned, signal, verb, prefix, abou
     // The button stays disabled: the plan is outdated whether or not it completes.
     button.disabled = true;
     fill(outcome, h("div.buttons", { role: "status" }, h("progress", { "aria-label": "Writing" }), "Writing"));
-    const response = await commitChange(request, { ...direct, signal }).catch(showFailure);
-    if (response) fill(outcome, result(response, chosen, retry));
+    const response = await commitChange(request, { ...direct, signal }).catch((error) => showFailure(error, undoAdvice(plan, "To finish, preview again. To undo any part that was written")));
+    // A repeated request has planned only the remainder.
+    if (response) fill(outcome, result(response, chosen, retry, undoAdvice(response.isRepeated ? plan : response, "To undo all of it")));
     outcome.scrollIntoView({ block: "nearest" });
   }
 
@@ -101,13 +102,17 @@ export function conflictBox({ result: batch }) {
   return batch && !batch.succeeded ? errorBox({ message: "Nothing was deleted: a key changed after the preview" }) : null;
 }
 
-function result(response, entries, retry) {
-  const conflict = conflictBox(response);
-  if (conflict) return [conflict, retry];
-  const { prefix = "", revision, base_revision: before, transactions, skipped = [] } = response;
+/** Link to the state before a change of several transactions; null for any other change. */
+function undoAdvice({ prefix = "", base_revision: before, transactions }, purpose) {
   const folder = fromBase64(prefix);
   const restore = h("a", { href: link("past", folder, { revision: before }) }, `return ${printable(folder) || "all keys"} to revision ${before}`);
-  const undo = transactions > 1 ? h("p", {}, "To undo all of it, ", restore, ". That also undoes later changes there.") : null;
+  return transactions > 1 ? h("p", {}, `${purpose}, `, restore, ". That also undoes later changes there.") : null;
+}
+
+function result(response, entries, retry, undo) {
+  const conflict = conflictBox(response);
+  if (conflict) return [conflict, retry];
+  const { revision, skipped = [] } = response;
   // A restore of all keys skips those that others keep writing.
   if (skipped.length) {
     const list = skippedList(`${plural(skipped.length, "key")} skipped because of a change since the preview`, skipped.map((key) => printable(fromBase64(key))));
