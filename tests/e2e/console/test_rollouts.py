@@ -50,6 +50,18 @@ def test_edit_is_rolled_out_and_committed(shop: Shop) -> None:
     expect(finished).to_contain_text(re.compile("committed.*ann: raise the limit"))
 
 
+def test_forced_edit_is_rolled_out(shop: Shop) -> None:
+    shop.send("root", "PATCH", f"/v1/config?prefix={shop.prefix}", {"rps": 101})
+    shop.report("one")
+    shop.require()
+    page = shop.open("ann", "key", "rps")
+    dialog = save(page, "many")
+    dialog.get_by_label("Force this change").check()
+    button(dialog, "Start rollout").click()
+    expect(page.get_by_role("region", name="Rollout to")).to_be_visible()
+    assert shop.rollout()["changes"][0]["value"] == "many"
+
+
 def test_import_needs_the_approval_of_another_writer(shop: Shop) -> None:
     shop.root.policy_set(t.Policy(f"{shop.prefix}token".encode(), secret=True))
     shop.require(approval=True)

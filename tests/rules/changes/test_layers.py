@@ -14,6 +14,7 @@ from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rule, rows
 
 READ = "/v1/config?prefix=app/base/&prefix=app/prod/&format=json"
+UPLOAD = "/v1/config?prefix=app/prod/&format=yaml"
 LAYERS = "--prefix app/base/ --prefix app/prod/"
 MISSING = "no keys under app/prod/; check the spelling, or store the keys"
 
@@ -41,6 +42,22 @@ def roll_out(site, _):
     site.server.advance(5)
 
 
+def transact(site, key):
+    assert site.cli("txn", f"\ndel {key}\n\n\n".encode()).startswith("SUCCESS\n\n1\nthis change")
+
+
+def roll_out_key(site, key, prefix="app/prod/"):
+    body = {"changes": [{"key": key, "deleted": True}], "steps": ["none"]}
+    started = site.rest("POST", f"/v1/rollouts/{prefix}", body)
+    site.server.advance(5)
+    return started
+
+
+def comment_out(site, _):
+    Path("prod.yaml").write_text("# debug: true\n")
+    return site.cli("apply prod.yaml --prefix app/prod/ --prune --yes")
+
+
 def takes_effect(site, _):
     assert site.rest("GET", READ) == {"debug": False}
 
@@ -50,11 +67,15 @@ LAST_PROPERTY = Rule(
     prepare=serve,
     ways={
         "cli: del": lambda site, key: site.cli(f"del {key}"),
+        "cli: txn": transact,
         "cli: undo": lambda site, _: site.cli("revert 3"),
         "cli: revert": lambda site, _: site.cli("revert --prefix app/ --to 2"),
         "cli: prune": prune,
         "cli: edit": edit,
+        "cli: comment": comment_out,
+        "rest: comment": lambda site, _: site.rest("PUT", f"{UPLOAD}&prune=true", "# debug: true"),
         "rest: rollout": roll_out,
+        "rest: rollout of a key": roll_out_key,
         "rest: delete": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}"),
         "rest: patch": lambda site, _: site.rest(
             "PATCH", "/v1/config?prefix=app/prod/", {"debug": None}
@@ -82,7 +103,7 @@ LAST_UNTYPED_PROPERTY = Rule(
     ways={
         **{
             way: LAST_PROPERTY.ways[way]
-            for way in ("cli: del", "rest: delete", "python", "console")
+            for way in ("cli: del", "cli: txn", "rest: delete", "python", "console")
         },
         "rest: condition": lambda site, key: site.rest("DELETE", f"/v1/kv/{key}", If_Match="*"),
         "rest: txn": lambda site, key: site.rest("POST", "/v1/txn", {"then": [{"delete": key}]}),
@@ -148,3 +169,40 @@ def test_mark_needs_no_rollout_unless_it_changes_a_value(site):
         with pytest.raises(RejectedError, match="rollout"):
             site.cli(f"put {arguments}")
     assert site.contents() == {"app/file/": "port: 1", "app/prod/": "", "app/test/": ""}
+
+
+def test_upload_of_only_comments_needs_an_explicit_prune_unless_the_layer_is_empty(site):
+    serve(site)
+    with pytest.raises(RejectedError, match=r"^409.*app/prod/debug.*prune=true"):
+        site.rest("PUT", UPLOAD, "# debug: true\n")
+    with pytest.raises(RejectedError, match=r"^400"):
+        site.rest("PUT", f"{UPLOAD}&prune=true", " \n")
+    site.rest("PUT", f"{UPLOAD}&prune=false", "# debug: true\n")
+    assert site.rest("GET", READ) == {"debug": True}
+    site.cli("del app/prod/debug")
+    site.rest("PUT", UPLOAD, "# debug: true\n")
+    assert site.contents() == {"app/base/debug": "false", "app/prod/": ""}
+
+
+def test_file_with_only_comments_follows_the_rules_of_a_prune(site):
+    serve(site)
+    site.db.put("app/prod/token", "hunter2")
+    site.client.policy_set(t.Policy(b"app/prod/token", secret=True))
+    Path("prod.yaml").write_text("# debug: true\n")
+    assert "--prune" in site.cli("apply prod.yaml --prefix app/prod/ --yes")
+    with pytest.raises(RejectedError, match="the source has no keys for app/base/"):
+        site.cli("apply prod.yaml --prefix app/ --prune --yes")
+    assert site.rest("GET", READ)["debug"] is True
+    comment_out(site, None)
+    assert list(site.contents()) == ["app/base/debug", "app/prod/", "app/prod/token"]
+
+
+def test_rollout_below_a_layer_is_widened_to_mark_it(site):
+    site.db.apply("app/base/", {"debug": False})
+    site.db.apply("app/prod/", {"db": {"port": 1}})
+    site.rest("GET", READ)
+    started = roll_out_key(site, "app/prod/db/port", "app/prod/db/")
+    assert started["prefix"] == "app/prod/"
+    (listed,) = site.rest("GET", f"/v1/rollouts/app/prod/db/?id={started['id']}")["rollouts"]
+    assert listed["state"] == "committed"
+    takes_effect(site, None)

@@ -8,11 +8,11 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
+from kvstore.changes.empty_layers import marked_layers
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Reply
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, decode_body
-from kvstore.member.api.rest.checked_keys import check_readers
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Maybe, Skipped, Timestamp, text_field
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Override, Query, Wait, duration
@@ -301,8 +301,15 @@ class RestRollouts(Handlers):
     ) -> Response:
         """Start a rollout that the leader drives."""
         rollout = parse_rollout(decode_key(request.path), request.body)
-        added = await check_readers(self._service, _commit_of(rollout), caller, force=query.force)
-        hints = {each.key: each.hint for each in added}
+        check = t.ChangeRequest(batch=_commit_of(rollout), for_rollout=True)
+        check.dry_run, check.force, check.unmask = True, query.force, query.force
+        preview = await response_to(self._service.change, check, caller)
+        for layer in marked_layers(preview):
+            rollout.changes.append(t.RolloutChange(layer))
+            # A rollout changes only the keys under its prefix.
+            if rollout.prefix.startswith(layer):
+                rollout.prefix = layer
+        hints = {each.key: each.hint for each in preview.hints}
         for change in rollout.changes:
             if change.key in hints:
                 change.hint, change.sets_hint = hints[change.key], True

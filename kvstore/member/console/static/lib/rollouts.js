@@ -103,13 +103,14 @@ export const newRolloutId = () => Array.from(crypto.getRandomValues(new Uint8Arr
  * @param {Array<object>} entries see lib/change.js
  * @param {object} settings `id`, which makes the call safe to repeat; `steps`; `bake_ms`; `timeout_ms`
  */
-export function startRollout(prefix, entries, settings, { message, signal }) {
+export function startRollout(prefix, entries, settings, { message, force, unmask, signal }) {
   const changes = entries.map(({ key, before, after }) => ({
     key: encoded(key),
     revision: before?.revision ?? 0,
     ...(after ? { value: encoded(after.value), hint: after.hint } : { deleted: true }),
   }));
-  return fetchJson("POST", rolloutsPath(prefix), { json: { ...settings, changes }, message, signal });
+  // For named keys, REST's `force` also unmasks.
+  return fetchJson("POST", rolloutsPath(prefix) + (force || unmask ? "?force" : ""), { json: { ...settings, changes }, message, signal });
 }
 
 /** Approve, abort or resume a rollout, and return its new state. */

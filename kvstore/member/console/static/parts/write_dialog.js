@@ -1,6 +1,6 @@
 // The confirmation of a change to keys, which is then written directly or rolled out.
 
-import { fromBase64 } from "../lib/bytes.js";
+import { bytesField, fromBase64 } from "../lib/bytes.js";
 import { batchOf, commitChange } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { newRolloutId, startRollout } from "../lib/rollouts.js";
@@ -51,7 +51,10 @@ export async function confirmWrite(entries, { request = batchOf(entries), plan, 
 
   /** Start a rollout, and return its prefix and the warnings about it. */
   async function start(rollout, options) {
-    if (request.batch) return [method.prefix, (await startRollout(method.prefix, entries, rollout, options)).warnings ?? []];
+    if (request.batch) {
+      const started = await startRollout(method.prefix, entries, rollout, options);
+      return [bytesField(started, "prefix"), started.warnings ?? []];
+    }
     const { prefix, notices = [] } = await commitChange({ ...request, rollout }, options);
     const shown = effects.element.textContent;
     return [prefix ? fromBase64(prefix) : method.prefix, notices.filter(({ level, text }) => level === "warning" && !shown.includes(text)).map(({ text }) => text)];
