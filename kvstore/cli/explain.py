@@ -20,6 +20,7 @@ from kvstore.errors import Code, KvError, KvstoreError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
+from kvstore.util.private_keys import contains_private_key
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -88,9 +89,9 @@ def explain(
         sys.stdout.buffer.writelines(explanation_body(response, is_comparison=bool(against)))
     else:
         for item in response.properties:
-            write_lines(*_property_lines(item))
+            write_lines(*_property_lines(item, reveal=reveal))
         for difference in response.differences:
-            write_lines(*_difference_lines(difference, layers, against))
+            write_lines(*_difference_lines(difference, layers, against, reveal=reveal))
     print_warnings(list(map(escape_text, response.warnings)))
     return DIFFERENT if response.differences else 0
 
@@ -115,17 +116,17 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
     return response
 
 
-def _property_lines(item: t.ExplainedProperty) -> Iterator[str]:
+def _property_lines(item: t.ExplainedProperty, *, reveal: bool) -> Iterator[str]:
     assert item.origin is not None, "the member sets the origin"
-    yield f"{escape_text('.'.join(item.path))} = {_value(item.origin)}"
+    yield f"{escape_text('.'.join(item.path))} = {_value(item.origin, reveal=reveal)}"
     yield f"  from {_source(item.origin)}"
     yield from (f"  and from {escape_bytes(key)}" for key in item.merged_keys)
     for each in item.overrides:
-        yield f"  overrides {_value(each)} from {_source(each)}"
+        yield f"  overrides {_value(each, reveal=reveal)} from {_source(each)}"
 
 
 def _difference_lines(
-    item: t.PropertyDifference, layers: Sequence[str], against: Sequence[str]
+    item: t.PropertyDifference, layers: Sequence[str], against: Sequence[str], *, reveal: bool
 ) -> Iterator[str]:
     if item.first is not None and item.against is not None:
         summary = f"different {item.difference}s"
@@ -134,12 +135,13 @@ def _difference_lines(
     yield escape_text(f"{item.name}: {summary}")
     for sign, side in (("<", item.first), (">", item.against)):
         if side is not None and side.origin is not None:
-            value = _value(side.origin)
+            value = _value(side.origin, reveal=reveal)
             yield f"{sign} {value} from {escape_bytes(side.origin.key)}"
 
 
-def _value(origin: t.ValueOrigin) -> str:
-    if origin.masked:
+def _value(origin: t.ValueOrigin, *, reveal: bool) -> str:
+    # A member of 0.13.0 masks only under a policy.
+    if origin.masked or (not reveal and contains_private_key(origin.value)):
         return f"{t.MASK.decode()} (secret {origin.type})"
     return f"{escape_bytes(origin.value)} ({origin.type})"
 

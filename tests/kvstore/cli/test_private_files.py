@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.cli.keys.diff import difference
+from kvstore.types import policy_rules
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import write
 from tests.support.private_keys import BODY, private_key
@@ -181,3 +182,14 @@ def test_diff_masks_a_damaged_private_key(line):
     for lines in (difference(whole, damaged), difference(damaged, whole)):
         assert lines
         assert BODY not in "".join(lines)
+
+
+@pytest.mark.parametrize(
+    "command", ["explain web/", "explain web/ --against db/", "history --since 1h"]
+)
+def test_private_key_is_masked_if_the_member_does_not_mask_it(db, run, monkeypatch, command):
+    monkeypatch.setattr(policy_rules, "any_private_key", lambda *_: False)
+    db.put("web/tls", private_key())
+    db.put("db/port", "1")
+    assert b"BEGIN" not in run(*command.split())[1]
+    assert b"BEGIN" in run(*command.split(), "--reveal")[1]
