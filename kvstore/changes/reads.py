@@ -1,6 +1,5 @@
 """Reads the stored keys that a plan is based on, with their secret values."""
 
-from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -54,13 +53,16 @@ async def read_versions(send: Send, key: bytes, after: int = 0) -> list[t.KeyVer
     """Return the versions of a key that the server still has, oldest first. etcd has none."""
     request = t.HistoryRequest(key, after, reveal=True)
     versions: list[t.KeyVersion] = []
-    with suppress(KvError):
+    try:
         while True:
             page = await send(calls.HISTORY, request)
             versions += page.versions
             if not page.more or not page.versions:
                 return versions
             request.after = page.versions[-1].revision
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
     return []
 
 

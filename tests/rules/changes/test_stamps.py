@@ -2,10 +2,12 @@
 
 import re
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from kvstore.client import attributed
+from kvstore.errors import Code, KvError
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
@@ -119,3 +121,16 @@ def test_upload_restores_a_prefix_that_is_empty(site, exported):
     site.cli("del --prefix shop/")
     site.rest("PUT", UPLOAD, exported)
     assert site.contents() == STORED
+
+
+@pytest.mark.parametrize("way", ["rest", "python"])
+def test_unreadable_history_does_not_let_an_export_undo_a_deletion(site, exported, way):
+    Path("shop.yaml").write_text(exported)
+    site.db.delete("shop/zone")
+    failure = KvError(Code.RESOURCE_EXHAUSTED, "the history is unreadable")
+    with (
+        mock.patch.object(site.server.service, "history", lambda *it: it[-1](failure)),
+        pytest.raises(RejectedError, match="the history is unreadable"),
+    ):
+        WAYS[way](site, ["shop"])
+    assert "shop/zone" not in site.contents()
