@@ -101,7 +101,7 @@ async def _check_allowed(host: Host, writes: KeyChanges) -> None:
     if await host.forbidden([put.key for put in writes.puts]):
         raise ErrorKind.PERMISSION_DENIED.error()
     request = t.PolicyValidateRequest(writes.puts, hints=writes.hints)
-    result = await host.send(calls.POLICY_VALIDATE, request)
+    result = await Reader(host.send).read_extension(request, t.PolicyValidateResponse)
     if result.violations:
         raise ViolationError(result.violations)
 

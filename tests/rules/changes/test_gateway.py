@@ -7,14 +7,17 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.changes.client import run_change
 from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
 from kvstore.gateway.config import route_parser
 from kvstore.gateway.sections import reading
+from kvstore.types import calls
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site
 from tests.rules.changes.table import Done, Rejected, Rule, rows
+from tests.support.batches import without_calls
 
 ADMIN_KEY, NEW_KEY, SSO_KEY = "gateway/routes/admin", "gateway/routes/new", "gateway/issuers/sso"
 ADA_KEY, ISSUER_KEY = "gateway/consumers/ada", "gateway/issuers/id"
@@ -258,6 +261,13 @@ def test_comparisons_and_etcds_calls_only_report_it(protected, run, command):
     _, _, errors = run(f"--endpoints={protected.url}", *REPORTS[command].split())
     assert "exposes service web" in errors
     assert "Nothing was written" not in errors
+
+
+def test_server_without_policies_gets_the_same_rejection(protected, monkeypatch):
+    without_calls(monkeypatch, protected.db, calls.CHANGE, calls.POLICY_VALIDATE)
+    request = t.ChangeRequest(batch=t.BatchRequest(success=[op.delete(ADMIN_KEY)]))
+    with pytest.raises(RejectedError, match=EXPOSES):
+        protected.python(lambda db: run_change(db.transport, request))
 
 
 def test_deletion_of_all_keys_is_checked_too(protected):
