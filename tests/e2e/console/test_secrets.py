@@ -140,6 +140,17 @@ def test_previews_are_masked(page: Page, db: Store) -> None:
     expect_masked(page)
 
 
+def test_copy_is_unmasked_in_its_dialog(page: Page, db: Store) -> None:
+    db.put("app/draft", "hunter9")
+    go(page, "bulk/app/draft?do=copy&to=app/secret.password")
+    page.get_by_role("button", name="Copy 1 key…").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Unmask secrets").check()
+    dialog.get_by_role("button", name="Copy 1 key").click()
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "app/")[b"secret.password"] == b"hunter9"
+
+
 def test_another_spelling_of_a_secret_needs_consent(page: Page, db: Store) -> None:
     go(page, "key/app/secret.password?edit")
     page.get_by_label("Value", exact=True).fill("hunter9")

@@ -112,7 +112,7 @@ export const isRunning = () => running > 0 && "The change is still being written
 /**
  * Commit a request that has conditions, which make it safe to repeat after an unknown outcome.
  * @param {Message} request
- * @param {Message} options `force`; `unmask`, unless the request has it; `onWait` is called before each retry; for the others, see `call`
+ * @param {Message} options `force`; `unmask`, which the request may already have; `onWait` is called before each retry; for the others, see `call`
  * @returns {Promise<Message>} the response; `isRepeated` if an earlier attempt may have been applied
  */
 export async function commitChange(request, { force, unmask, onWait, ...options }) {
@@ -121,7 +121,7 @@ export async function commitChange(request, { force, unmask, onWait, ...options 
   try {
     for (let isRepeated = false; ; isRepeated = true) {
       try {
-        return { ...(await fetchJson("POST", PATH, { json: { unmask, ...request, force }, ...options })), isRepeated };
+        return { ...(await fetchJson("POST", PATH, { json: { ...request, force, unmask: unmask || request.unmask }, ...options })), isRepeated };
       } catch (error) {
         if (!(error instanceof ApiError) || options.signal?.aborted) throw error;
         if (!UNKNOWN.includes(error.status) || Date.now() > until) {
