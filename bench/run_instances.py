@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from unittest import mock
 
 import uvloop
@@ -165,6 +165,12 @@ async def _measure_lag() -> None:
         counters["lag ms"] = max(counters["lag ms"], int(1000 * (time.monotonic() - due)))
 
 
+def _on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Ignore uvloop's report of each abandoned handshake. The real command does not use uvloop."""
+    if context["message"] != "Fatal error on SSL protocol":
+        loop.default_exception_handler(context)
+
+
 def _print_counters() -> None:
     line = sys.stdin.readline()
     if not line:
@@ -180,7 +186,9 @@ async def main(options: argparse.Namespace, tokens: Sequence[str]) -> None:
     if context is not None:
         context.set_ecdh_curve(TLS_GROUP)
     starting = asyncio.Semaphore(STARTING_MAX)
-    asyncio.get_running_loop().add_reader(sys.stdin, _print_counters)
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(_on_loop_error)
+    loop.add_reader(sys.stdin, _print_counters)
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(_measure_lag())
         for number in range(options.instances):
