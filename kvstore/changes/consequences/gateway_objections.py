@@ -30,7 +30,7 @@ from kvstore.gateway.auth.headers import is_claim_header
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES, lacks_conditions, read_route
-from kvstore.gateway.reach.closings import closed_routes, mixed_audiences, routes_without_login
+from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, routes_without_login
 from kvstore.gateway.reach.conflicts import ambiguous_routes
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.routing.matchers import is_identity_header
@@ -218,7 +218,7 @@ async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterat
             yield opening.describe(change)
     if not is_complete:
         yield "too many routes overlap to check who gets access; change fewer at a time"
-    for problem in (*closed_routes(change), *mixed_audiences(change)):
+    for problem in (*closed_routes(change), *closed_exceptions(change)):
         yield problem
     # If the caller may not read all routes, this reports that the check was partial.
     await routing_table(reader)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import Sample, entrances_of
+from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
 from kvstore.gateway.routing.access import Rule, Scope
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
@@ -28,19 +28,37 @@ class Inheritance(NamedTuple):
     is_whole: bool
 
 
+class Example(NamedTuple):
+    """A request that must pass the ``allow`` of the routes ``sources``, which belong to a rule."""
+
+    rule: Rule
+    sources: list[str]
+    sample: Sample
+
+
 def inherited_rules(table: RoutingTable) -> list[Inheritance]:
     """Return the rules that each route inherits, sorted by route. It needs no instances."""
     search = InheritanceSearch(table)
     return [it for _, route in sorted(table.routes.by_name.items()) for it in search.of(route)]
 
 
-def whole_rules(table: RoutingTable, route: GatewayRoute) -> Iterator[str]:
+def whole_rules(prober: Prober, route: GatewayRoute) -> Iterator[str]:
     """Yield the routes whose rule covers all requests of a route that has no ``allow``."""
     scope = Scope.of(route)
     for service in sorted(route.used_services):
-        for rule in table.access.of_service(service).matching(scope.path.parts):
+        for rule in prober.table.access.of_service(service).matching(scope.path.parts):
             if rule.scope.folded().contains(scope.folded()):
-                yield from rule.routes.values()
+                for sample in common_requests(route.conditions, route.conditions, prober.depth):
+                    yield from _sources(prober, route, rule, sample)
+
+
+def _sources(prober: Prober, route: GatewayRoute, rule: Rule, sample: Sample) -> list[str]:
+    """Return the routes of a rule, without those that a request's enclosing route replaces."""
+    access = None if route.has_allow else prober.access(sample)
+    if access is None or access.route != route.name:
+        return list(rule.routes.values())
+    required = {allow for _, allow in access.rules}
+    return [name for allow, name in rule.routes.items() if allow in required]
 
 
 class InheritanceSearch:
@@ -73,8 +91,8 @@ class InheritanceSearch:
             self._indexes[service] = PathIndex((it.scope.folded().path, it) for it in rules)
         return self._indexes[service].overlapping(scope.folded().path)
 
-    def examples(self, route: GatewayRoute) -> Iterator[tuple[Rule, Sample]]:
-        """Yield each rule that a route inherits, with one of its requests that must pass it."""
+    def examples(self, route: GatewayRoute) -> Iterator[Example]:
+        """Yield an example for each rule that a route inherits."""
         rules = self._table.access.of_route(route)
         if rules is None:
             return
@@ -83,13 +101,14 @@ class InheritanceSearch:
             for rule in self.overlapping(service, scope):
                 if rule.is_replaced_by(rules.own):
                     continue
-                if sample := self._request_in(route, rule.scope):
-                    yield rule, sample
+                sample = self._request_in(route, rule.scope)
+                if sample and (sources := _sources(self._prober, route, rule, sample)):
+                    yield Example(rule, sources, sample)
 
     def _search(self, route: GatewayRoute) -> Iterator[Inheritance]:
-        for rule, _ in self.examples(route):
+        for rule, sources, _ in self.examples(route):
             is_whole = rule.scope.folded().contains(Scope.of(route).folded())
-            yield from (Inheritance(route.name, it, is_whole) for it in rule.routes.values())
+            yield from (Inheritance(route.name, it, is_whole) for it in sources)
 
     def _request_in(self, route: GatewayRoute, scope: Scope) -> Sample | None:
         """Return a route's request in a scope, or None if another always takes precedence."""

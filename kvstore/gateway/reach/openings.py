@@ -27,7 +27,7 @@ from kvstore.gateway.reach.samples import (
     common_requests,
     entrances_of,
 )
-from kvstore.gateway.routing.access import NOBODY, Scope
+from kvstore.gateway.routing.access import NOBODY, Scope, access_source
 from kvstore.gateway.routing.matchers import Conditions
 from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute
@@ -203,9 +203,12 @@ class _Search:
         if called in new.services and (closing := table.routes.closing_route(called)):
             yield closing, NOBODY
         # The request is new, so compare it with what the old rules would have required of it.
+        if route:
+            enclosing = self._after.table.enclosing(sample.host, sample.parts, sample.head)
+            route = access_source(route, enclosing, new.path)
+        own = Scope.of(route) if route and route.has_allow else None
         for service in sorted(new.services):
             for rule in table.access.of_service(service).matching(parts_of(new.path)):
-                own = Scope.of(route) if route and route.has_allow else None
                 if rule.scope.covers(parts_of(new.path), sample.method) and not (
                     rule.is_replaced_by(own)
                 ):

@@ -83,7 +83,7 @@ def _new_inheritances(change: RouteChange) -> Iterator[str]:
         search = all_rules if name in change.new else written_rules
         sources: set[str] = set()
         effects: dict[str, None] = {}
-        for _, sample in islice(search.examples(route), SOURCES_MAX):
+        for _, _, sample in islice(search.examples(route), SOURCES_MAX):
             old, new = change.before.access(sample), change.after.access(sample)
             if new is None or _is_same(old, new):
                 continue

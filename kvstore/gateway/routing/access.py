@@ -8,7 +8,10 @@ covers it, unless its route's own ``allow`` replaces that rule. For example, wit
     www      www.test/orders/*          -> /*              inherits admin's rule below /admin
     status   orders.test/admin/status   -> /admin/status   monitoring, which replaces admin's rule
 
-Adding a route therefore never opens anything but that route's own requests.
+A route without ``allow`` may take a request from an *enclosing* route that has one, as a route that
+only sets a timeout does. The request then needs what it would need on the enclosing route.
+
+Adding a route therefore opens nothing, except through its own ``allow``.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -207,16 +210,24 @@ class AccessIndex:
                     rules.add(route.name, route.policy.rules, Scope.of(route))
         return rules
 
+    def inherited(
+        self, route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes, method: bytes
+    ) -> tuple[str, ...]:
+        """Return the other routes whose ``allow`` a request must pass, given its forwarded path."""
+        source = access_source(route, enclosing, path)
+        rules = self.of_route(source)
+        names = rules.inherited(path, method) if rules else ()
+        return names if source is route else tuple(dict.fromkeys((source.name, *names)))
+
     def of_route(self, route: GatewayRoute) -> RouteRules | None:
         """Return the rules that one of the table's routes may inherit, or None if it has none."""
         try:
             return self._by_route[route.name]
         except KeyError:
-            rules = self._by_route[route.name] = self.of_any_route(route)
+            rules = self._by_route[route.name] = self._rules_of(route)
             return rules
 
-    def of_any_route(self, route: GatewayRoute) -> RouteRules | None:
-        """Like ``of_route``, but the route may be from another table."""
+    def _rules_of(self, route: GatewayRoute) -> RouteRules | None:
         own = Scope.of(route) if route.has_allow else None
         services = tuple(
             rules
@@ -225,3 +236,15 @@ class AccessIndex:
             if any(rule.scope != own or not rule.is_replaceable for rule in rules)
         )
         return RouteRules(services, own) if services else None
+
+
+def access_source(route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes) -> GatewayRoute:
+    """Return the route whose ``allow`` counts as a request's own, given its forwarded path.
+
+    That is the enclosing route only if it could send its own callers to the same handler.
+    """
+    if route.has_allow or not (enclosing and enclosing.policy.rules):
+        return route
+    has_services = route.used_services <= enclosing.used_services
+    has_path = Scope.of(enclosing).path.matches(parts_of(path))
+    return enclosing if has_services and has_path else route

@@ -222,6 +222,7 @@ class Routes:
         "_has_mixed_case",
         "_hosts",
         "_wild",
+        "_with_allow",
         "by_name",
         "by_service",
         "call_hosts",
@@ -247,6 +248,7 @@ class Routes:
         self._cors_by_header: list[GatewayRoute] = []
         """The routes that have both CORS settings and header conditions."""
         self._folded: Routes | None = None
+        self._with_allow: Routes | None = None
         self._has_mixed_case = False
 
         def rank(route: GatewayRoute) -> tuple[object, ...]:
@@ -304,6 +306,15 @@ class Routes:
             return match
         node = self._any_by_service.get(called.lower()) if called else self._any
         return node.find(parts, 0, head) if node else None
+
+    def find_with_allow(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, called: str
+    ) -> GatewayRoute | None:
+        """Return the route that would take a request if all routes without ``allow`` were gone."""
+        if self._with_allow is None:
+            self._with_allow = Routes(it for it in self.by_name.values() if it.has_allow)
+        routes = self._with_allow
+        return routes.find(host, parts, head, called) or routes.for_calls.get(called)
 
     def closing_route(self, service: str) -> str:
         """Return the route that keeps a service from being called by name, or an empty string."""

@@ -171,9 +171,21 @@ class RoutingTable:
                     route, host, spelling, head, called, is_public
                 ):
                     return rejection
-        if route is not None:
-            return self._by_route(route, path, query, head, draw, address, health_of)
-        return self._by_name(host, parts, path, query, head, draw, address, health_of)
+        if route is None:
+            return self._by_name(host, parts, path, query, head, draw, address, health_of)
+        outer = None
+        if self.routes.closed and not route.has_allow and self.access.of_route(route):
+            outer = self.enclosing(host, parts, head, is_public=is_public)
+        return self._by_route(route, path, query, head, draw, address, health_of, b"", outer)
+
+    def enclosing(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, *, is_public: bool = False
+    ) -> GatewayRoute | None:
+        """Return the route with ``allow`` from which a route without one takes a request."""
+        called = "" if is_public else self.called_host(host)
+        route = self.routes.find_with_allow(host, parts, head, called)
+        is_hidden = is_public and route and route.is_internal_host(host, self.services.suffix)
+        return None if is_hidden else route
 
     def called_host(self, host: bytes) -> str:
         """Return the service that a host names, or an empty string.
@@ -252,7 +264,8 @@ class RoutingTable:
         draw: float,
         address: bytes,
         health_of: Callable[[_Instances], Health],
-        prefix: bytes = b"",
+        prefix: bytes,
+        enclosing: GatewayRoute | None = None,
     ) -> Decision | GatewayError:
         """Apply a route's targets and rewrites. A call by path has already lost its ``prefix``."""
         affinity = None
@@ -261,8 +274,9 @@ class RoutingTable:
             draw, affinity = digest / (1 << 8 * _DIGEST_BYTES), digest % AFFINITIES
         rewrite = route.rewrite
         forwarded = rewrite.path(path) if rewrite else path
-        rules = self.access.of_route(route) if self.routes.closed or self.invalid else None
-        inherited = rules.inherited(forwarded, head.method) if rules else ()
+        inherited: tuple[str, ...] = ()
+        if self.routes.closed or self.invalid:
+            inherited = self.access.inherited(route, enclosing, forwarded, head.method)
         if inherited and self.invalid and (names := self.invalid.keys() & inherited):
             return _blocked_error(min(names))
         chosen = _choose(route, self.services, head, draw, health_of)

@@ -126,16 +126,19 @@ WRITTEN = Rule(
     ],
 )
 CHECKOUT = "service: web\nhost: a.test\npath: /checkout/*\n"
+UPLOAD = "service: web\nhost: a.test\npath: /public/upload\n"
 AUDIENCES = Rule(
     name="two audiences",
     given={
         "gateway/routes/site": "{service: web, host: a.test, allow: {groups: [staff]}}",
         "gateway/routes/calls": "{service: web, by_name: true, allow: {groups: [services]}}",
+        "gateway/routes/public": "{service: web, host: a.test, path: /public/*, allow: anyone}",
     },
     ways=WRITES,
     outcomes=[
-        Rejected("both rules", (NEW_KEY, CHECKOUT, False), r"add .*\[services, staff\]"),
-        written("own allow", NEW_KEY, CHECKOUT + "allow: {groups: [services, staff]}"),
+        written("only settings", NEW_KEY, CHECKOUT + "timeouts: {response: 10s}"),
+        Rejected("under an exception", (NEW_KEY, UPLOAD, False), "add 'allow: anyone'"),
+        written("own allow", NEW_KEY, UPLOAD + "allow: anyone"),
     ],
 )
 DELETED = Rule(

@@ -11,16 +11,14 @@ from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.reach import openings, prober
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.closings import closed_routes, mixed_audiences, routes_without_login
+from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, routes_without_login
+from kvstore.gateway.reach.inheritance import Inheritance, inherited_rules
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
-from kvstore.gateway.reach.samples import Sample
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
 from tests.kvstore.gateway.routing.support import ROUTES, named_table, table_of
-
-BOTH = "allow: {groups: [services, staff]}"
 
 
 def change_of(stored: str | RoutingTable, edits: str) -> RouteChange:
@@ -84,6 +82,9 @@ def test_change_that_admits_a_denied_caller_is_found(
         ("staff partners", "-staff"),
         ("staff health", "-health"),
         ("staff", "health"),
+        ("staff calls", "legacy"),
+        ("staff calls legacy", "-legacy"),
+        ("staff calls", "slow-calls"),
         ("staff", "login"),
         ("admin", "site"),
         ("admin", "prefix"),
@@ -155,43 +156,37 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
 
 
 @pytest.mark.parametrize(
-    ("stored", "edits", "advice"),
+    ("stored", "edits", "is_found"),
     [
-        ("staff calls", "export", f"staff, or add '{BOTH}' to route export"),
-        ("staff export", "calls", f"staff, or add '{BOTH}' to route export"),
-        ("partners open-admin", "export", "open-admin, or add 'allow: anyone' to route export"),
-        ("staff calls public", "export", "staff"),
-        ("staff calls tenant", "export", "staff"),
-        ("staff", "export", ""),
-        ("staff admin", "export", ""),
-        ("staff export", "admin", ""),
-        ("admin tenant", "export", ""),
-        ("staff any-calls", "export", ""),
-        ("staff calls", "status", ""),
-        ("staff calls export", "export=help", ""),
-        ("partners export", "open-admin", ""),
-        ("shop-staff calls", "export", ""),
+        ("partners open-admin", "export", True),
+        ("open-admin", "export", False),
+        ("partners open-admin", "status", False),
+        ("partners export", "open-admin", False),
+        ("staff calls", "export", False),
+        ("staff any-calls", "export", False),
     ],
 )
-def test_route_that_locks_out_the_audience_around_it_is_found(
-    stored: str, edits: str, advice: str
+def test_new_route_that_closes_part_of_an_exception_is_found(
+    stored: str, edits: str, is_found: bool
 ) -> None:
-    problems = list(mixed_audiences(change_of(stored, edits)))
-    assert [it.partition("; ")[2] for it in problems] == (
-        [f"move its settings to route {advice}"] if advice else []
-    )
+    problems = list(closed_exceptions(change_of(stored, edits)))
+    assert ["add 'allow: anyone'" in it for it in problems] == [True] * is_found
 
 
-def test_advised_allow_keeps_every_audience_and_can_be_deleted() -> None:
-    table = named_table("staff partners calls")
-    (problem,) = mixed_audiences(change_of(table, "export"))
-    text = f"{{{ROUTES['export']}, {problem.split("'")[1]}}}"
-    added = RouteChange(table, {"export": read_route("export", text.encode())})
-    for host, group in ((b"a.test", "staff"), (b"b.test", "partners"), (b"web", "services")):
-        access = added.after.access(Sample(host, (b"admin", b"export"), b"GET", ()))
-        assert access is not None
-        assert [group in rules.groups for _, rules in access.rules] == [True] * len(access.rules)
-    assert opened(change_of(added.after.table, "-export")) == ""
+@pytest.mark.parametrize("stored", ["staff partners calls", "staff admin calls", "admin tenant"])
+def test_route_with_only_settings_is_added_and_deleted_without_any_effect(stored: str) -> None:
+    for change in change_of(stored, "export"), change_of(f"{stored} export", "-export"):
+        assert opened(change) == ""
+        assert [*closed_routes(change), *closed_exceptions(change), *plan_lines(change)] == []
+
+
+def test_route_inherits_only_the_audience_of_its_host() -> None:
+    inherited = inherited_rules(named_table("staff partners calls export"))
+    assert inherited == [Inheritance("export", "staff", is_whole=True)]
+
+
+def test_deleting_the_enclosing_route_does_not_publish_another_audience() -> None:
+    assert "group services can then reach it" in opened(change_of("staff calls export", "-staff"))
 
 
 @pytest.mark.parametrize(
@@ -203,6 +198,7 @@ def test_advised_allow_keeps_every_audience_and_can_be_deleted() -> None:
         ("admin", "prefix", False),
         ("admin", "status", False),
         ("staff", "export", False),
+        ("deletes staff", "export", False),
         ("admin export", "export=help", False),
         ("admin open-admin", "open-admin=help", False),
     ],

@@ -20,6 +20,8 @@ ROUTES = {
     "moved": f"{_B}, path: /staff/*, rewrite: {{path: /admin/*}}, {_ADMINS}",
     "deletes": f"{_B}, methods: DELETE, {_ADMINS}",
     "export": f"{_A}, path: /admin/export, timeouts: {{response: 5m}}",
+    "legacy": f"{_A}, path: /old/*, rewrite: {{path: /new/*}}",
+    "slow-calls": "service: web, host: web.internal, path: /slow/*",
     "help": f"{_A}, path: /admin/help",
     "status": f"{_A}, path: /admin/status, allow: {{groups: [monitoring]}}",
     "health": f"{_A}, path: /health, allow: anyone",

@@ -76,6 +76,16 @@ def required(table: RoutingTable, request: str) -> str:
         ("staff public", "b.test/x", ""),
         ("staff files", "a.test/files/x", ""),
         ("partners files", "a.test/files/x%2Fy", "partners"),
+        # A route without allow admits the callers of the route whose requests it takes.
+        ("staff calls partners export", "a.test/admin/export", "staff"),
+        ("staff calls export", "web/admin/export", "services"),
+        ("staff calls legacy", "a.test/old/x", "staff"),
+        ("staff calls slow-calls", "web.internal/slow/x", "services"),
+        ("staff admin calls export", "a.test/admin/export", "admins"),
+        ("staff moved export", "a.test/admin/export", "admins staff"),
+        ("partners calls export", "a.test/admin/export", "partners services"),
+        ("shop-staff calls export", "a.test/admin/export", "services"),
+        ("partners open-admin export", "a.test/admin/export", "partners"),
         # Calls by name need a by_name route with allow.
         ("admin", "web/x", "403"),
         ("admin any-calls", "web/x", ""),
@@ -93,13 +103,19 @@ def test_adding_a_route_never_opens_another_routes_paths(seed: int) -> None:
     rng = random.Random(seed)
     *stored, added = (random_route(rng, f"r{number}") for number in range(rng.randrange(2, 6)))
     before, after = table_with(stored), table_with([*stored, added])
+    with_allow = table_with([it for it in (*stored, added) if it.has_allow])
     for head in rng.sample(REQUESTS, 150):
         old, new = outcome(before, head), outcome(after, head)
         if new is None:
             continue
-        if old and old.route == new.route:
-            assert new.callers <= old.callers, (head, stored, added)
         own = after.routes.by_name.get(new.route)
+        if own and not own.has_allow and (outer := outcome(with_allow, head)):
+            enclosing = after.routes.by_name.get(outer.route)
+            if enclosing and enclosing.policy.rules and outer.service == new.service:
+                own = enclosing if Scope.of(enclosing).path.matches(parts_of(new.path)) else own
+                assert outer.path != new.path or outer.callers == new.callers, (head, stored, added)
+        if old and old.route == new.route and own is not added:
+            assert new.callers <= old.callers, (head, stored, added)
         for route in after.routes.by_name.values():
             rules, scope = route.policy.rules, Scope.of(route)
             if not rules or new.service not in route.services:
