@@ -260,13 +260,15 @@ def run(
         ChildProcess(
             stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
         ) as child,
-        _claimed(files, feed, child) as access,
+        _claimed(files, prefixes, feed, child) as access,
         _start_file(cache, options) as start_file,
     ):
         view = feed.poll()
         assert view is not None, "an open feed has a first view"
         if file and view.rules is None:
             log(f"warning: {cache} was saved without --file, so {file} lacks the schemas' types")
+        if files is not None:
+            files.folder.check_other_instance(partial(files.convert, view))
         return Supervisor(
             options,
             feed,
@@ -283,13 +285,13 @@ def run(
 
 @contextlib.contextmanager
 def _claimed(
-    files: DocumentFile | KeyFiles | None, feed: Feed, child: ChildProcess
+    files: DocumentFile | KeyFiles | None, prefixes: list[bytes], feed: Feed, child: ChildProcess
 ) -> Iterator[AccessMonitor | None]:
     """Mark the files as in use, and provide the monitor of the program's access to them."""
     if files is None:
         yield None
         return
-    with files.folder.claim():
+    with files.folder.claim(prefixes):
         feed.track_files = files.folder.note_applied
         yield AccessMonitor(
             files.folder, child.credentials, feed.source.describe_access, child.worker_credentials

@@ -4,7 +4,7 @@ import contextlib
 import dataclasses
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from kvstore.client.recipes.config_view import ConfigView
@@ -13,8 +13,14 @@ from kvstore.tools.programs.delivery.access import access_of, paths_of
 from kvstore.tools.programs.delivery.former_copies import move_former_copies
 from kvstore.tools.programs.delivery.git_exclude import exclude_hidden_files
 from kvstore.tools.programs.delivery.installer import Installer
-from kvstore.tools.programs.delivery.locks import InstallationLock, has_other_holders, take_share
-from kvstore.tools.programs.delivery.manifest import Manifest
+from kvstore.tools.programs.delivery.locks import (
+    InstallationLock,
+    has_other_holders,
+    record_prefixes,
+    recorded_prefixes,
+    take_share,
+)
+from kvstore.tools.programs.delivery.manifest import Manifest, digest_of
 from kvstore.tools.programs.delivery.obstacles import blocked_files
 from kvstore.tools.programs.delivery.permission_watch import PermissionWatch
 from kvstore.tools.programs.delivery.plan import FolderState, Plan
@@ -27,6 +33,7 @@ from kvstore.tools.programs.files import file_errors, open_lock, private_to_owne
 from kvstore.types import FileAccess
 from kvstore.types.reports import KEPT_FILES_MAX
 from kvstore.util.private_keys import contains_private_key
+from kvstore.util.quoting import escape_text
 
 __all__ = ["File", "Files", "Folder"]
 
@@ -48,6 +55,8 @@ class Folder:
         """The lock file of which each running instance has a share."""
         self._is_lock_foreign = False
         """Whether that file is another user's, who may be running an instance."""
+        self._other_prefixes: list[str] = []
+        """The prefixes of the instance that was here first, if they differ from this one's."""
         self._uncommitted: KeyedFiles | None = None
         """The installed version, until it is both accepted and committed."""
         self._kept: list[str] = []
@@ -78,11 +87,11 @@ class Folder:
         return {self.only: next(iter(files.values()))} if self.only else files
 
     @contextlib.contextmanager
-    def claim(self) -> Iterator[None]:
+    def claim(self, prefixes: Sequence[bytes] = ()) -> Iterator[None]:
         """Mark the files as in use for the block, and warn if another instance has done so."""
         # The files themselves are replaced, and would lose their locks.
         name, option = (f".{self.only}.lock", "--file") if self.only else (".kvstore-lock", "--dir")
-        path = self.root / self.only
+        path, own = self.root / self.only, [each.decode(errors="replace") for each in prefixes]
         with contextlib.ExitStack() as stack:
             try:
                 self.root.mkdir(parents=True, exist_ok=True)
@@ -95,12 +104,39 @@ class Folder:
                             f"warning: another 'kvstore run' also writes {path}, so a canary's "
                             f"values can reach both programs; give each instance its own {option}"
                         )
+                        first = recorded_prefixes(self._lock)
+                        self._other_prefixes = [] if first == own else first
+                    else:
+                        record_prefixes(self._lock, own)
             except OSError:  # `install` explains an unusable folder.
                 self._is_lock_foreign = os.path.lexists(self.root / name)
             try:
                 yield
             finally:
                 self._lock = None
+
+    def check_other_instance(self, first_files: Callable[[], Files]) -> None:
+        """Raise ``Rejected`` if starting would replace another instance's file.
+
+        That counts only if its prefixes differ. Otherwise, this one may be its successor.
+        """
+        if not self._other_prefixes:
+            return
+        try:
+            files = self.locate(first_files())
+        except Rejected:
+            return  # The supervisor reports that, and may start from the cache.
+        with self._surveyed(files) as installer:
+            entries = installer.state.manifest.files
+        for name, file in files.items():
+            entry = entries.get(name)
+            is_theirs = entry and (self.only or entry.prefix in self._other_prefixes)
+            if entry and is_theirs and digest_of(file.content) not in entry.digests:
+                raise Rejected(
+                    f"another 'kvstore run' delivers {self.root / name} with other content, from "
+                    f"{escape_text(' + '.join(self._other_prefixes))}; stop it first, or choose "
+                    f"another {'--file' if self.only else '--dir'}"
+                )
 
     def check(self, files: Files) -> None:
         """Raise ``Rejected`` if something that must not be replaced is in the way of a file."""

@@ -1,9 +1,12 @@
 """The locks through which the processes that use one folder notice each other."""
 
 import contextlib
+import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
+
+import msgspec
 
 from kvstore.shared.runtime.portable import is_posix, try_lock
 from kvstore.tools.programs.feed import log
@@ -14,6 +17,7 @@ WAIT_SECONDS: Final = 10.0
 BRIEF_SECONDS: Final = 0.2
 """How long to wait before asking whether the holder can be another ``run`` at all."""
 POLL_SECONDS: Final = 0.02
+RECORD_BYTES_MAX: Final = 65_536
 
 
 class InstallationLock:
@@ -76,3 +80,21 @@ def has_other_holders(lock: int) -> bool:
         take_share(lock)
         return not is_alone
     return False
+
+
+def recorded_prefixes(lock: int) -> list[str]:
+    """Return the prefixes of a lock file's first holder, or none if it did not record them."""
+    with contextlib.suppress(OSError, ValueError, RecursionError):
+        os.lseek(lock, 0, os.SEEK_SET)
+        return msgspec.json.decode(os.read(lock, RECORD_BYTES_MAX), type=list[str])
+    return []
+
+
+def record_prefixes(lock: int, prefixes: Sequence[str]) -> None:
+    """Record the prefixes of a lock file's only holder, if the disk has room."""
+    with contextlib.suppress(OSError):
+        # Through a hard link, the folder's owner could make root overwrite another file.
+        if recorded_prefixes(lock) != list(prefixes) and os.fstat(lock).st_nlink == 1:
+            os.ftruncate(lock, 0)
+            os.lseek(lock, 0, os.SEEK_SET)
+            os.write(lock, msgspec.json.encode(prefixes))

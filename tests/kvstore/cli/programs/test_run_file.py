@@ -1,5 +1,6 @@
 """``run --file`` against an in-memory server."""
 
+import contextlib
 import errno
 import json
 import os
@@ -204,3 +205,42 @@ def test_separator_divides_levels_and_decides_what_overrides(db, run, command):
         "DB__URL=d/db:URL",
         "DB_HOST=d/db_host",
     }
+
+
+@pytest.mark.parametrize("option", ["--file=out/port", "--dir=out"])
+@pytest.mark.parametrize(
+    ("prefix", "port", "is_running", "is_rejected"),
+    [
+        pytest.param("c/", "81", True, True, id="other content"),
+        pytest.param("c/", "80", True, False, id="same content"),
+        pytest.param("c/", "81", False, False, id="stopped"),
+        pytest.param("d/", "81", True, False, id="successor"),
+    ],
+)
+def test_start_does_not_replace_the_file_of_a_running_instance(
+    db, run, option, prefix, port, is_running, is_rejected
+):
+    only = "port" if "--file" in option else ""
+    options = (option, *(["--format=json"] if only else []), "cat", "out/port")
+    db.put("d/port", "80")
+    before = run("run", "--prefix=d/", *options)[1]
+    db.put(f"{prefix}port", port)
+    with contextlib.ExitStack() as stack:
+        if is_running:
+            stack.enter_context(Folder(Path("out"), only).claim([b"d/"]))
+        code, output, error = run("run", f"--prefix={prefix}", *options)
+    expected = before if is_rejected else before.replace(b"80", port.encode())
+    assert Path("out/port").read_bytes() == expected
+    assert (code, output) == ((1, b"") if is_rejected else (0, expected))
+    assert ("with other content, from d/; stop it first" in error) == is_rejected
+
+
+def test_instances_with_other_files_share_a_folder(db, run):
+    assert run("run", "--prefix=a/", "--dir=out", "true")[0] == 0
+    with Folder(Path("out")).claim([b"a/"]):
+        for name in ("first", "second"):
+            db.put("b/name", name)
+            assert run("run", "--prefix=b/", "--dir=out", "cat", "out/name")[:2] == (
+                0,
+                name.encode(),
+            )
