@@ -57,18 +57,20 @@ class Subject(NamedTuple):
     """The request that a copy belongs to. Its prefixes are bytes, decoded as Latin-1.
 
     Attributes:
-        is_second: Whether the URL has ``optional``. Its copy is separate, because it may lose a
-            layer that another URL requires.
+        is_second: Whether the URL may lack layers. In a copy from 0.13.0, it names none.
+        optional: The sorted prefixes that may have no keys. Each set has its own copy, because
+            that may lose a layer that another URL requires.
     """
 
     token: str
     prefixes: Sequence[str]
     format: str
     is_second: bool = False
+    optional: tuple[str, ...] = ()
 
     def file_name(self) -> str:
         """Return the name of the copy's file, which reveals none of the fields."""
-        kind = [self.format, "second"] if self.is_second else self.format
+        kind = [self.format, "second", *self.optional] if self.is_second else self.format
         parts = [_name_part(self.token, part) for part in ("token", self.prefixes, kind)]
         return "-".join((*parts, str(expiry_of(self.token))))
 
@@ -81,7 +83,6 @@ class Source(NamedTuple):
 
     subject: Subject
     etag: str = ""
-    optional: Sequence[str] = ()
 
 
 class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -93,7 +94,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         is_required: Whether all layers are required. Only the previous release reads this.
         disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
         is_second: As in ``Subject``.
-        optional: The prefixes that may have no keys.
+        optional: Likewise.
     """
 
     position: Position
@@ -210,8 +211,10 @@ class Copies:
         for name in self._names(owner):
             summary = None if self._is_expired(name) else self._summary(owner, name)
             if summary is not None and (notes := summary.notes).prefixes is not None:
-                subject = Subject(token, notes.prefixes, notes.format, notes.is_second)
-                sources.append(Source(subject, summary.etag, notes.optional))
+                subject = Subject(
+                    token, notes.prefixes, notes.format, notes.is_second, notes.optional
+                )
+                sources.append(Source(subject, summary.etag))
         return sources
 
     def save(
@@ -221,7 +224,6 @@ class Copies:
         sent_at: float,
         position: Position | None = None,
         *,
-        optional: Sequence[str] = (),
         is_refresh: bool = False,
     ) -> None:
         """Save a document durably, unless every layer has lost its keys.
@@ -231,7 +233,6 @@ class Copies:
             document: The response.
             sent_at: The monotonic time of the request.
             position: The position of the cluster that responded, if it is known.
-            optional: The prefixes that the request allowed to have no keys.
             is_refresh: Whether the agent made the request, which does not delay an eviction.
         """
         name, owner = subject.file_name(), _Owner.of(subject.token)
@@ -248,7 +249,7 @@ class Copies:
                 cause = f"{subject} has lost all of its keys"
                 if self._outlasts_dispute(owner, name, cause):
                     return
-        notes = _confirmed(notes, subject, position, optional)
+        notes = _confirmed(notes, subject, position)
         summary = _Summary.of(document, notes)
         is_changed = summary != old or not (self._directory / name).exists()
         if is_changed:
@@ -264,7 +265,7 @@ class Copies:
         summary = self._summary(owner, name)
         if summary is not None and etag and summary.etag == etag:
             old = summary.notes
-            notes = _confirmed(old, subject, position, old.optional)
+            notes = _confirmed(old, subject, position)
             if notes == old or self._annotate(owner, name, notes):
                 self._renew(name, is_refresh=True)
 
@@ -345,7 +346,8 @@ class Copies:
             summary, content = self._summary(old, name), self._read(old, name)
             if summary is None or content is None or (notes := summary.notes).prefixes is None:
                 continue
-            new_name = Subject(token, notes.prefixes, notes.format, notes.is_second).file_name()
+            subject = Subject(token, notes.prefixes, notes.format, notes.is_second, notes.optional)
+            new_name = subject.file_name()
             if new_name not in self._entries:
                 self._write(new, new_name, content[0], notes, self._entries[name].confirmed_at)
             self._delete([name])
@@ -459,9 +461,7 @@ class Copies:
             sync_directory(self._directory)
 
 
-def _confirmed(
-    notes: _Notes, subject: Subject, position: Position | None, optional: Sequence[str]
-) -> _Notes:
+def _confirmed(notes: _Notes, subject: Subject, position: Position | None) -> _Notes:
     """Return the notes of a copy that a member has just returned or confirmed."""
     old = notes.position
     # Every write raises the revision, which alone is not worth rewriting the file.
@@ -471,14 +471,14 @@ def _confirmed(
         and not position.is_restored_since(old)
     ):
         position = old
-    is_required = bool(subject.format) and not optional
+    is_required = bool(subject.format) and not subject.optional
     return _Notes(
         position,
         list(subject.prefixes),
         subject.format,
         is_required,
         is_second=subject.is_second,
-        optional=tuple(optional),
+        optional=subject.optional,
     )
 
 

@@ -161,8 +161,7 @@ class CopyKeeper:
         sent_at = time.monotonic()
         reply = await self.send(read, request, wait)
         if read.subject is not None and read.is_kept:
-            source = Source(read.subject, optional=read.optional)
-            await self._keep(source, reply, sent_at, is_refresh=False)
+            await self._keep(Source(read.subject), reply, sent_at, is_refresh=False)
             self._note_read(read.subject)
         return reply
 
@@ -172,7 +171,7 @@ class CopyKeeper:
         if subject is None or read.is_conditional or not read.is_kept:
             return None
         copy = await self._with_copies(partial(Copies.load, subject=subject))
-        if copy is None or copy.document.lacks_layer(read.optional):
+        if copy is None or copy.document.lacks_layer(subject.optional):
             return None
         self._note_read(subject)
         return copy
@@ -219,7 +218,7 @@ class CopyKeeper:
             elif self._copies.has(name):
                 self._note_unreadable(subject, message_of(reply.body))
             return
-        if document.lacks_layer(source.optional):
+        if document.lacks_layer(subject.optional):
             return  # Only a member of the previous release returns such a document.
         if self._unreadable.pop(name, None):
             log.info("the members can build the document of %s again", subject)
@@ -233,12 +232,7 @@ class CopyKeeper:
         else:
             await self._with_copies(
                 lambda copies: copies.save(
-                    subject,
-                    document,
-                    sent_at,
-                    position,
-                    optional=source.optional,
-                    is_refresh=is_refresh,
+                    subject, document, sent_at, position, is_refresh=is_refresh
                 )
             )
 
@@ -310,7 +304,7 @@ class CopyKeeper:
         moved = [it._replace(token=token) for it in self._in_use.values() if it.token == previous]
         self._in_use |= {subject.file_name(): subject for subject in moved}
         sources = [
-            Source(source.subject._replace(token=token), optional=source.optional)
+            Source(source.subject._replace(token=token))
             for source in self._revoked_defaults.values()
         ]
         self._revoked_defaults = {}

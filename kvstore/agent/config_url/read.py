@@ -38,7 +38,6 @@ class Read:
         is_resumable: Whether a long poll can be repeated without missing a change.
         is_kept: Whether a successful response may become that copy.
         is_conditional: Whether the caller may have a newer document than the copy.
-        optional: The prefixes that may have no keys, decoded like those of the subject.
     """
 
     def __init__(self, request: web.BaseRequest, default_token: DefaultToken) -> None:
@@ -56,7 +55,6 @@ class Read:
         self.upstream = Request("GET", target, headers)
         self.token = credential.token
         self.subject = None
-        self.optional: list[str] = []
         if self.token is not None and self.is_valid():
             # Latin-1 keeps prefixes distinct that are not UTF-8.
             exact = parse_qs(
@@ -64,8 +62,9 @@ class Read:
             )
             separator = query.get("env_separator", SEPARATOR)
             format_name = with_separator(query.get("format", ""), separator)
-            prefixes, self.optional = exact.get("prefix", []), exact.get("optional", [])
-            self.subject = Subject(self.token, prefixes, format_name, bool(self.optional))
+            prefixes = exact.get("prefix", [])
+            optional = tuple(sorted(set(exact.get("optional", []))))
+            self.subject = Subject(self.token, prefixes, format_name, bool(optional), optional)
         # Without a format, no header marks a canary's candidates.
         may_hide_candidates = "instance" in query and "format" not in query
         self.is_config = request.rel_url.raw_path == CONFIG_PATH
@@ -115,7 +114,7 @@ def refresh_request(source: Source, *, is_idle: bool) -> Request:
     format_name, separator = split_separator(subject.format)
     if format_name:
         # A member of the previous release requires the layers only with the parameter.
-        parameters += [("optional", each) for each in source.optional] or [("required", "1")]
+        parameters += [("optional", each) for each in subject.optional] or [("required", "1")]
         parameters.append(("format", format_name))
     if separator != SEPARATOR:
         parameters.append(("env_separator", separator))

@@ -224,7 +224,10 @@ async def test_copy_is_idle_after_a_restart_until_its_url_is_read(
     assert sorted(is_refreshed for _, is_refreshed in status.ages) == [False, True]
 
 
-async def test_urls_with_and_without_optional_layers_keep_their_own_copies(tmp_path: Path) -> None:
+@pytest.mark.parametrize("strict", [URL, f"{URL}&optional=base/"])
+async def test_urls_with_other_optional_layers_keep_their_own_copies(
+    tmp_path: Path, strict: str
+) -> None:
     cluster = ClusterModel()
     cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
     members, default = cast("Members", cluster), DefaultToken()
@@ -235,13 +238,13 @@ async def test_urls_with_and_without_optional_layers_keep_their_own_copies(tmp_p
         response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
         return cast("web.Response", response).body
 
-    complete, optional = await read(URL), f"{URL}&optional=prod/"
+    complete, optional = await read(strict), f"{URL}&optional=prod/"
     del cluster.data.layers["prod/"]
     await read(optional)
     cluster.data.layers["base/"] = "second"
     await agent.refresh()
     cluster.health = "down"
-    bodies = await read(URL), await read(optional)
+    bodies = await read(strict), await read(optional)
     await agent.close()
     assert bodies == (complete, b'{"base/": "second"}')
 
