@@ -1,5 +1,6 @@
 """The settings that a new member's folder takes from the existing ones."""
 
+import os
 import re
 from pathlib import Path
 from typing import Any, Final
@@ -9,6 +10,7 @@ import yaml
 from kvstore.errors import ConfigError
 from kvstore.member.config.sources import RELATIVE_PATHS
 from kvstore.provisioning import files
+from kvstore.store.auth import token_config
 from kvstore.tools.authority import CA_FILE, CRL_FILE
 
 _IDENTITY: Final = re.compile(r"name|initial-.*|(listen|advertise)-(client|peer)-urls")
@@ -49,6 +51,24 @@ def inherited_settings(directory: Path, predecessor: str, host: str) -> tuple[_S
     }
     edited = {name for each in models for name, value in each.items() if _is_edited(name, value)}
     return settings, sorted(edited - settings.keys())
+
+
+def needed_paths(settings: _Settings) -> list[str]:
+    """Name the paths that inherited settings expect on the new member's machine.
+
+    Omitting these settings instead would turn off auditing, or make the member reject the tokens
+    of the others.
+
+    Raises:
+        ConfigError: ``auth-token`` is invalid.
+    """
+    paths = []
+    if os.path.isabs(audit_log := str(settings.get("audit-log"))):
+        paths.append(f"the writable folder {os.path.dirname(audit_log)} (audit-log)")
+    if jwt := token_config.parse(str(settings.get("auth-token") or "simple")):
+        keys = filter(None, (jwt.public_key_file, jwt.private_key_file))
+        paths += [f"a copy of {each} (auth-token)" for each in keys]
+    return paths
 
 
 def _read(path: Path) -> _Settings:

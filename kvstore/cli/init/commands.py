@@ -36,7 +36,7 @@ from kvstore.provisioning.addresses import (
     parse_members,
     parse_names,
 )
-from kvstore.provisioning.inheritance import inherited_settings
+from kvstore.provisioning.inheritance import inherited_settings, needed_paths
 from kvstore.provisioning.joining import JoiningMember
 from kvstore.provisioning.ledger import LEDGER_FILE, Ledger, client_holder, is_client
 from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
@@ -585,6 +585,8 @@ def _inheriting(
             f"These settings are specific to a machine, so set them in the {files.MEMBER_FILE} of "
             f"{member.name} if it needs them: {', '.join(omitted)}."
         )
+    if paths := needed_paths(settings):
+        print(f"Before {member.name} starts, its machine needs {', '.join(paths)}.")
     return options._replace(settings=settings)
 
 

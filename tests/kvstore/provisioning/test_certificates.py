@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import yaml
 
 from kvstore.cli.init import commands
 from kvstore.health.certificate_checks import (
@@ -135,6 +136,26 @@ def test_moved_member_keeps_its_own_settings(run, edited, tmp_path):
     first, second = config_of(moved / "n1"), config_of(moved / "n2")
     assert (first.leader_priority, first.listen_metrics_urls) == (1, ("https://10.0.0.1:2381",))
     assert (second.leader_priority, second.listen_metrics_urls) == (2, ())
+
+
+@pytest.mark.parametrize(
+    ("setting", "needed"),
+    [
+        ("audit-log: /srv/audit/log", "the writable folder /srv/audit (audit-log)"),
+        ("auth-token: jwt,sign-method=HS256,priv-key=/srv/key", "a copy of /srv/key (auth-token)"),
+        ("audit-log: audit.log", ""),
+        ("audit-log: '-'", ""),
+        ("auth-token: simple", ""),
+    ],
+)
+def test_paths_of_inherited_settings_are_named(run, prod, tmp_path, setting, needed):
+    for path in prod.glob("*/kvstore.yaml"):
+        path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | yaml.safe_load(setting)))
+    code, output, _ = run("init", str(tmp_path / "moved"), f"--from={prod}", "a=10.1.0.1")
+    assert code == 0
+    assert setting in (tmp_path / "moved/a/kvstore.yaml").read_text()
+    lines = [line for line in output.decode().splitlines() if "its machine needs" in line]
+    assert lines == ([f"Before a starts, its machine needs {needed}."] if needed else [])
 
 
 def test_unedited_folders_leave_nothing_to_repeat(run, prod, tmp_path):
