@@ -246,3 +246,27 @@ def test_no_switch_breaks_the_backups_of_an_encrypted_store(
     output = shell(root, "../archive/install.sh || true")
     assert ("kvstore-backup has no key" in output) != is_switched
     assert shell(root, "../opt/kvstore/bin/kvstore") == ("10\n" if is_switched else "1\n")
+
+
+@pytest.mark.parametrize(
+    ("rejecting", "is_enabled", "is_switched"),
+    [
+        ("none", True, True),
+        ("*/releases/*", True, False),
+        ("*/releases/*", False, True),
+        ("*", True, True),
+    ],
+)
+def test_no_upgrade_breaks_the_next_start_of_a_member(
+    root: Path, rejecting: str, is_enabled: bool, is_switched: bool
+) -> None:
+    dry_run = f"case $1 in {rejecting}) echo unknown setting; exit 2 ;; esac\n"
+    (root / "archive/0.10.0-1/systemd/dry-run.sh").write_text(dry_run)
+    if is_enabled:
+        shell(root, "install -D /dev/null ../etc/systemd/system/a.target.wants/kvstore.service")
+    output = shell(root, f"{'' if is_switched else '!'} ../archive/install.sh")
+    assert ("unknown setting" in output) != is_switched
+    assert shell(root, "../opt/kvstore/bin/kvstore") == ("10\n" if is_switched else "1\n")
+    # A rollback names its release, and is not checked.
+    shell(root, "../archive/install.sh 0.10.0-1")
+    assert shell(root, "../opt/kvstore/bin/kvstore") == "10\n"

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Runs `kvstore serve --dry-run` with the user, variables, flags and sandbox of kvstore.service,
 # including its drop-ins. Run it as root. It works whether or not the member is running.
+# An argument replaces /opt/kvstore/bin/kvstore, so that install.sh can check a release in advance.
 #
 # It uses a temporary copy of the unit. ExecReload= would work only for a running member, and would
 # keep `systemctl reload-or-restart` from restarting it.
@@ -104,7 +105,12 @@ remove_copy() {
   systemctl daemon-reload
 }
 
-[ $# = 0 ] || fail "$0 takes no arguments; it checks the settings of kvstore.service"
+link=/opt/kvstore/bin/kvstore
+program=${1:-$link}
+case $#:$program in
+  [01]:/*) ;;
+  *) fail "$0 checks the settings of kvstore.service; expected no argument, or a program's absolute path" ;;
+esac
 [ -w "${path%/*}" ] || fail "cannot write to ${path%/*}; run this as root, under systemd"
 # The next restart must use the same files as this check.
 systemctl daemon-reload
@@ -115,7 +121,7 @@ settings=$(section Service | expand_name)
 # The rest of [Unit] is omitted, because dependencies would start or stop other units.
 conditions=$(section Unit | sed -En '/^(Condition|Assert)/p' | expand_name)
 check_output_files
-command=$(printf '%s\n' "$settings" | dry_run_command)
+command=$(printf '%s\n' "$settings" | dry_run_command | sed "s|$link|$program|")
 [ -n "$command" ] ||
   fail "the unit's ExecStart= does not run 'kvstore serve' itself; run your command with --dry-run"
 

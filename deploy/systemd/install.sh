@@ -243,9 +243,10 @@ warn_about_ignored_backup_settings() {
   fi
 }
 
-has_backup_job() {
-  ls "$units"/*.wants/kvstore-backup.service >/dev/null 2>&1 ||
-    { [ -z "$root" ] && systemctl --quiet is-active kvstore-backup 2>/dev/null; }
+# Succeeds if a service is enabled or running.
+is_in_use() {
+  ls "$units"/*.wants/"$1.service" >/dev/null 2>&1 ||
+    { [ -z "$root" ] && systemctl --quiet is-active "$1" 2>/dev/null; }
 }
 
 # Prints the backup service's KVSTORE_ variables, without quotes.
@@ -272,11 +273,24 @@ store_is_encrypted() {
 }
 
 check_backup_job() {
-  if has_backup_job && ! backup_encryption_is_chosen &&
+  if is_in_use kvstore-backup && ! backup_encryption_is_chosen &&
     "$release/bin/kvstore" backup --help | grep -q -e --plaintext && store_is_encrypted; then
     fail "the store is encrypted at rest, and kvstore-backup has no key, so its backups would fail." \
       "Nothing was switched. In /etc/default/kvstore-backup, add --encrypt-to=PUBLIC_KEY to" \
       "BACKUP_OPTIONS, or add the line KVSTORE_BACKUP_PLAINTEXT=true. Then run this again."
+  fi
+}
+
+# After the switch, a crash or a reboot starts the new release. A dry run that also fails with the
+# current release says nothing against the new one.
+check_member() {
+  dry_run=$release/systemd/dry-run.sh
+  if [ -d "$root/run/systemd/system" ] && is_in_use kvstore &&
+    ! errors=$(sh "$dry_run" "$release/bin/kvstore" 2>&1) &&
+    sh "$dry_run" "$link" >/dev/null 2>&1; then
+    printf '%s\n' "$errors" >&2
+    fail "the member could not start with ${release##*/}, so nothing was switched." \
+      "Correct the errors above, and run this again."
   fi
 }
 
@@ -392,11 +406,11 @@ previous=$(readlink "$link" || true)
 previous=${previous%/bin/kvstore}
 extras=${2-$(cat "$previous/extras" 2>/dev/null || true)}
 
-ref=${1:-HEAD}
+ref=${1:-HEAD} is_rollback=false
 name=${ref#"$home"/releases/}
 name=${name%/}
 if [ $# = 1 ] && [ -d "$home/releases/$name/systemd" ]; then
-  release=$home/releases/$name
+  release=$home/releases/$name is_rollback=true
 elif [ $# = 0 ] && is_archive; then
   add_from_archive
 elif [ -n "$service" ] && [ -n "$previous" ]; then
@@ -410,6 +424,8 @@ fi
 [ -z "$service" ] || create_user
 check_release
 [ "$release" = "$previous" ] || check_backup_job
+# After finalizing, a rollback comes before the restore that lets the member start.
+[ "$release" = "$previous" ] || $is_rollback || check_member
 switch_to "${release##*/}"
 # This copy outlasts the unpacked archive, and a rollback to a release with an older script.
 put 755 "$home/install.sh" <"$here/${0##*/}"

@@ -45,11 +45,11 @@ def systemctl(*arguments: str) -> str:
     return done.stdout
 
 
-def run_script(script: Path) -> subprocess.CompletedProcess[str]:
+def run_script(script: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run a shell script whose ``systemctl`` controls this manager."""
     command = f'systemctl() {{ {shlex.join(_SYSTEMCTL)} "$@"; }}; . "$0"'
     return subprocess.run(
-        ["sh", "-c", command, script],
+        ["sh", "-c", command, script, *arguments],
         capture_output=True,
         text=True,
         check=False,

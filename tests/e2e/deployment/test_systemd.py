@@ -122,11 +122,11 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         stop_cleanly("run@8001", "kvstore", "kvstore-agent")
 
 
-def dry_run(drop_in: str) -> tuple[int, str]:
+def dry_run(drop_in: str, *arguments: str) -> tuple[int, str]:
     """Replace the member's drop-in, and return the exit code and output of the dry run."""
     (UNITS / "kvstore.service.d").mkdir(exist_ok=True)
     (UNITS / "kvstore.service.d/override.conf").write_text(f"[Service]\n{drop_in}")
-    done = run_script(DEPLOY / "systemd/dry-run.sh")
+    done = run_script(DEPLOY / "systemd/dry-run.sh", *arguments)
     assert os.listdir("/run/systemd/system") == []
     return done.returncode, done.stdout + done.stderr
 
@@ -163,6 +163,8 @@ def test_dry_run_uses_the_installed_unit_and_leaves_the_member_alone(tmp_path: P
         code, output = dry_run(f"ExecStart=\nExecStart={command}")
         assert code == 2, output
         assert "kvstore-%n" in output
+        code, output = dry_run("ExecStart=\nExecStart=/opt/kvstore/bin/kvstore serve", str(program))
+        assert code == 0, output
         for drop_in, error in (
             (f"ExecStart=\nExecStart={tmp_path}/wrapper", "does not run 'kvstore serve'"),
             ("User=nobody", "User= has changed"),
