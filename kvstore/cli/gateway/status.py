@@ -1,6 +1,5 @@
 """``kvstore gateway status``: show services, instances and gateways."""
 
-import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -45,7 +44,6 @@ from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
 from kvstore.util.quoting import escape_text, noun_with_names, some_of
-from kvstore.version import PREVIOUS_VERSION
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -220,7 +218,7 @@ def _status(
     routes = changed_routes({item.key_bytes: item.value for item in stored[ROUTES]})[0]
     table = RoutingTable().with_routes(routes)
     void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS]})
-    warnings = [*_unsupported(running), *_unreadable(table, running)]
+    warnings = list(_unreadable(table, running))
     warnings += [f"{name_of(ISSUERS + name)}: {reason}" for name, reason in void.items()]
     inherited = _inherited(table, service)
     return Status(revision, services, instances, rows, invalid, inherited, warnings=warnings)
@@ -245,27 +243,6 @@ def _unreadable(table: RoutingTable, running: Sequence[Gateway]) -> Iterator[str
             f"{noun_with_names('route', names)}; they keep an earlier version, or respond with 503 "
             "if they have none; upgrade them before the next compaction"
         )
-
-
-def _unsupported(running: Sequence[Gateway]) -> list[str]:
-    names = sorted({each.gateway for each in running if not _is_supported(each)})
-    if not names:
-        return []
-    return [
-        f"gateways older than {PREVIOUS_VERSION} are running ({some_of(names)}); they may drop a "
-        "route with its allow, or forward forged headers; upgrade them"
-    ]
-
-
-def _is_supported(gateway: Gateway) -> bool:
-    if not gateway.version:
-        # 0.12.0 and 0.13.0 publish the same fields, and accept the same documents.
-        return gateway.knows_auth_services
-    return _numbers(gateway.version) >= _numbers(PREVIOUS_VERSION)
-
-
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)]
 
 
 def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:

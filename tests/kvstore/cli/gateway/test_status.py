@@ -10,7 +10,6 @@ from kvstore.cli.gateway import status
 from kvstore.client import lowlevel
 from kvstore.client.recipes.gateway_status import Gateway
 from kvstore.types import HealthReportRequest, calls
-from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -58,28 +57,6 @@ def test_status_shows_invalid_documents(run, db):
     assert [row["document"] for row in rows] == ["routes/wrong", "consumers/\ufffd"]
     assert 'line 2: unknown field "servce"' in rows[0]["problem"]
     assert 'line 2: unknown field "servce"' in run("gateway", "status")[1].decode()
-
-
-@pytest.mark.parametrize(
-    ("fields", "is_supported"),
-    [
-        pytest.param({"version": KVSTORE_VERSION}, True, id="this release"),
-        pytest.param({"version": "0.100.0"}, True, id="later release"),
-        pytest.param({"knows_auth_services": True}, True, id="0.13.0"),
-        pytest.param({"knows_by_name": True}, False, id="0.11.0"),
-        pytest.param({"version": "0.9.0", "knows_auth_services": True}, False, id="by version"),
-    ],
-)
-def test_unsupported_gateway_is_reported_once(run, db, fields, is_supported):
-    for process in (1, 2):
-        db.put(f"gateway/members/g/{process}", json.dumps({"revisions": {"": 99}} | fields))
-    warning = (
-        f"gateways older than {PREVIOUS_VERSION} are running (g); they may drop a route with its "
-        "allow, or forward forged headers; upgrade them"
-    )
-    assert run("gateway", "status")[::2] == (0, "" if is_supported else f"warning: {warning}\n")
-    report = json.loads(run("gateway", "status", "-w=json")[1])
-    assert report["warnings"] == ([] if is_supported else [warning])
 
 
 def test_status_shows_metadata_that_gateways_ignore(run, db):
