@@ -24,6 +24,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from kvstore.types import prefixes
 from kvstore.types.base import KeyValue
 from kvstore.types.reports import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_PASSING, HEALTH_STARTING
 from kvstore.types.service_health import (
@@ -35,10 +36,10 @@ from kvstore.types.service_health import (
     registered_status,
 )
 
-GATEWAYS: Final = b"gateway/members/"
+GATEWAYS: Final = prefixes.GATEWAYS
 SHORT_HOSTS: Final = GATEWAYS + b"short-hosts"
 """The only key there that is no record. Gateways may write under no other prefix."""
-SERVICES: Final = "services/"
+SERVICES: Final = prefixes.SERVICES.decode()
 
 
 class CheckResults(msgspec.Struct, frozen=True):

@@ -9,8 +9,10 @@ from kvstore.types.kv import DeleteRangeRequest, RequestOp
 SERVICES: Final = b"services/"
 ROUTES: Final = b"gateway/routes/"
 CONSUMERS: Final = b"gateway/consumers/"
+ISSUERS: Final = b"gateway/issuers/"
+GATEWAYS: Final = b"gateway/members/"
+GATEWAY: Final = b"gateway/"
 
-_GATEWAY: Final = b"gateway/"
 _GATEWAY_END: Final = b"gateway0"
 
 
@@ -23,16 +25,16 @@ def prefix_end(prefix: bytes) -> bytes:
 def gateway_part(delete: DeleteRangeRequest) -> DeleteRangeRequest | None:
     """Return the part of a deletion that is under ``gateway/``, which the engine must check."""
     if not delete.range_end:
-        return delete if delete.key.startswith(_GATEWAY) else None
+        return delete if delete.key.startswith(GATEWAY) else None
     end = _GATEWAY_END if delete.range_end == OPEN_END else min(delete.range_end, _GATEWAY_END)
-    start = max(delete.key, _GATEWAY)
+    start = max(delete.key, GATEWAY)
     return DeleteRangeRequest(start, end) if start < end else None
 
 
 def changes_gateway(operation: RequestOp) -> bool:
     """Return whether an operation writes or deletes a key under ``gateway/``."""
     put, delete = operation.request_put, operation.request_delete_range
-    return bool(put.key.startswith(_GATEWAY) if put else delete and gateway_part(delete))
+    return bool(put.key.startswith(GATEWAY) if put else delete and gateway_part(delete))
 
 
 def check_all_keys(prefix: bytes, *, all_keys: bool, spelling: str) -> None:

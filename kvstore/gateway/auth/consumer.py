@@ -24,8 +24,9 @@ from kvstore.gateway.auth.certificates import read_certificates
 from kvstore.gateway.auth.headers import Fields, as_lines, consumer_fields
 from kvstore.gateway.auth.passwords import hash_error
 from kvstore.gateway.sections import Section, reading
+from kvstore.types import prefixes
 
-CONSUMERS: Final = "gateway/consumers/"
+CONSUMERS: Final = prefixes.CONSUMERS.decode()
 
 
 class Consumer(msgspec.Struct, frozen=True, gc=False):

@@ -39,9 +39,10 @@ from kvstore.shared.issuers.public_issuers import (
     identifies_customer,
     is_public,
 )
+from kvstore.types import prefixes
 from kvstore.util.durations import nanoseconds
 
-ISSUERS: Final = "gateway/issuers/"
+ISSUERS: Final = prefixes.ISSUERS.decode()
 
 LEEWAY_SECONDS_MAX: Final = 300.0
 

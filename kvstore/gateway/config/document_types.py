@@ -11,8 +11,9 @@ from kvstore.errors import ConfigError
 from kvstore.gateway.auth.consumer import CONSUMERS, read_consumer
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.route_parser import ROUTES, read_route
+from kvstore.types import prefixes
 
-GATEWAY: Final = "gateway/"
+GATEWAY: Final = prefixes.GATEWAY.decode()
 READERS: Final[Mapping[str, Callable[[str, bytes, str], object]]] = {
     ROUTES: read_route,
     CONSUMERS: read_consumer,

@@ -36,10 +36,11 @@ from kvstore.gateway.routing.policy import (
 )
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.gateway.sections import Section, reading
+from kvstore.types import prefixes
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes
 
-ROUTES: Final = "gateway/routes/"
+ROUTES: Final = prefixes.ROUTES.decode()
 
 ANYONE: Final = "anyone"
 """The ``allow`` of a route that needs no credentials."""
