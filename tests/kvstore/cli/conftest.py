@@ -1,8 +1,11 @@
 """Fixtures that run the command line against a fake client or an in-memory server."""
 
+import contextlib
 import logging
+import socket
+from collections.abc import Iterator
 from typing import Any, ClassVar
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import msgspec
 import pytest
@@ -107,12 +110,32 @@ def root():
     logger.setLevel(level)
 
 
+@contextlib.contextmanager
+def forbidding(endpoint: str) -> Iterator[None]:
+    """Block connections to a ``HOST:PORT``, and fail the test if the block attempts one."""
+    connect, attempts = socket.socket.connect, []
+    message = f"the command would connect to {endpoint}; use the fixture db or fake"
+
+    def checked_connect(self: socket.socket, address: Any) -> None:
+        if isinstance(address, tuple) and f"{address[0]}:{address[1]}" == endpoint:
+            attempts.append(address)
+            self.close()
+            pytest.fail(message)
+        connect(self, address)
+
+    with patch.object(socket.socket, "connect", checked_connect):
+        yield
+    assert not attempts, message  # The failure may have ended only another thread.
+
+
 @pytest.fixture
 def run(capfdbinary, root):
     del root  # Server commands reconfigure it.
 
     def run(*arguments):
-        code = main(list(arguments))
+        # A developer's own cluster may listen there.
+        with forbidding(global_options.DEFAULT_ENDPOINT):
+            code = main(list(arguments))
         captured = capfdbinary.readouterr()
         return code, captured.out, captured.err.decode()
 
