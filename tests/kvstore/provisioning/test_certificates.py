@@ -153,7 +153,8 @@ def test_paths_of_inherited_settings_are_named(run, prod, tmp_path, setting, nee
         path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | yaml.safe_load(setting)))
     code, output, _ = run("init", str(tmp_path / "moved"), f"--from={prod}", "a=10.1.0.1")
     assert code == 0
-    assert setting in (tmp_path / "moved/a/kvstore.yaml").read_text()
+    written = yaml.safe_load((tmp_path / "moved/a/kvstore.yaml").read_text())
+    assert written.items() >= yaml.safe_load(setting).items()
     lines = [line for line in output.decode().splitlines() if "its machine needs" in line]
     assert lines == ([f"Before a starts, its machine needs {needed}."] if needed else [])
 

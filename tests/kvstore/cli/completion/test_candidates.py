@@ -40,6 +40,7 @@ def test_commands(tab):
     assert not any("__complete" in line for line in tab(""))
 
 
+@pytest.mark.usefixtures("db")
 def test_options_and_their_values(tab):
     assert tab("get --pre") == ["=--prefix"]
     assert tab("get a --print") == ["=--print-value-only"]
