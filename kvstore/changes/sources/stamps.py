@@ -1,4 +1,4 @@
-"""Keeps an uploaded export from undoing the changes that were made after its stamp.
+"""Keeps an uploaded or imported export from undoing the changes that were made after its stamp.
 
 The stamp is ignored if the caller names a Git commit, or shows with an entity tag that it has read
 the current keys. ``kvstore apply`` has more evidence, and judges it in ``tools/gitops/drift.py``.
@@ -13,9 +13,10 @@ from kvstore.changes.errors import conflict, how_to_force, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
+from kvstore.changes.send import Send
 from kvstore.changes.tags import has_read
 from kvstore.documents.planning.baseline import Stamp
-from kvstore.errors import ConfigError, ErrorKind
+from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.util.quoting import counted
 from kvstore.util.text_encoding import decode_text
 
@@ -23,31 +24,40 @@ from kvstore.util.text_encoding import decode_text
 async def with_stamp_check(
     host: Host, request: t.ChangeRequest, source: t.DocumentSource, draft: Draft
 ) -> Draft:
-    """Object to undoing a version that the document has not seen. With ``force``, only warn."""
+    """Add the notices and the objection of a document's stamp to its plan."""
     plan, stamp = draft.plan, _stamp_of(source)
     if stamp is None or stamp.prefix != plan.prefix or not host.adopt_stamp(stamp):
         return draft
+    notices, objection = await check_stamp(host.send, request, stamp, plan)
+    plan = plan._replace(notices=[*plan.notices, *notices])
+    return draft._replace(plan=plan, objection=objection or draft.objection)
+
+
+async def check_stamp(
+    send: Send, request: t.ChangeRequest, stamp: Stamp, plan: Plan
+) -> tuple[list[t.Notice], KvError | None]:
+    """Object to undoing a version that an export has not seen. With ``force``, only warn."""
     # Filling an empty prefix is a restore.
     if has_read(request) or plan.is_filling:
-        return draft
-    notices = list(plan.notices)
+        return [], None
+    notices = []
     if (rest := sum(each.before is None for each in plan.changes) - LOOKUPS_MAX) > 0:
         text = f"not checking whether someone deleted {counted(rest, 'more added key')}"
         notices.append(t.Notice.info(t.NoticeKind.UNCHECKED, text))
-    replaced = _replaced_versions(host, plan, stamp.revision)
-    if stale := [key async for key, version in replaced if not stamp.has_seen(version)]:
-        problem = f"{some_keys(sorted(stale))} changed after this file was exported"
-        if request.force:
-            notices.append(t.Notice.warning(t.NoticeKind.PLAN, f"{problem}, and this undoes that"))
-        else:
-            error = conflict(
-                ErrorKind.KEYS_CHANGED,
-                f"{problem}. Nothing was written; export it again and repeat any edits, or, to "
-                f"overwrite the changes, {how_to_force(request)}. If the file is the desired "
-                "state, remove its '# stamp' line",
-            )
-            draft = draft._replace(objection=error)
-    return draft._replace(plan=plan._replace(notices=notices))
+    replaced = _replaced_versions(send, plan, stamp.revision)
+    stale = [key async for key, version in replaced if not stamp.has_seen(version)]
+    if not stale:
+        return notices, None
+    problem = f"{some_keys(sorted(stale))} changed after this file was exported"
+    if request.force:
+        notices.append(t.Notice.warning(t.NoticeKind.PLAN, f"{problem}, and this undoes that"))
+        return notices, None
+    return notices, conflict(
+        ErrorKind.KEYS_CHANGED,
+        f"{problem}. Nothing was written; export it again and repeat any edits, or, to "
+        f"overwrite the changes, {how_to_force(request)}. If the file is the desired "
+        "state, remove its '# stamp' line",
+    )
 
 
 def _stamp_of(source: t.DocumentSource) -> Stamp | None:
@@ -58,7 +68,7 @@ def _stamp_of(source: t.DocumentSource) -> Stamp | None:
 
 
 async def _replaced_versions(
-    host: Host, plan: Plan, after: int
+    send: Send, plan: Plan, after: int
 ) -> AsyncIterator[tuple[bytes, t.KeyVersion]]:
     """Yield the version that each change undoes. For an added key, that is a later deletion."""
     for each in plan.changes:
@@ -66,5 +76,5 @@ async def _replaced_versions(
         if isinstance(each.before, t.KeyVersion) and (each.changes_value or each.old_hint):
             yield each.key, each.before
     for key in [each.key for each in plan.changes if each.before is None][:LOOKUPS_MAX]:
-        if versions := await read_versions(host.send, key, after):
+        if versions := await read_versions(send, key, after):
             yield key, versions[-1]

@@ -13,19 +13,29 @@ import msgspec
 from kvstore import types as t
 from kvstore.changes.client import ClientHost, change
 from kvstore.changes.consequences import KeyChanges, Reader, summary_of
+from kvstore.changes.plan import Plan
 from kvstore.changes.send import Send
+from kvstore.changes.sources.stamps import check_stamp
+from kvstore.documents.planning.baseline import Stamp
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.json.encode import encode
 from kvstore.member.console.listings import KEYS_MAX
 from kvstore.member.console.queries import detach
 from kvstore.member.rpc.context import CallContext
+from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 
 BYTES_MAX: Final = 128 * 1024 * 1024
 """The most stored bytes that a plan reads."""
 VALUES_MAX: Final = 8 * KEYS_MAX
 """The most JSON values in a request. A key of an import has up to seven."""
+
+
+class _Request(t.ChangeRequest):
+    """The ``stamp`` is the comment that ends an imported export."""
+
+    stamp: str = ""
 
 
 class _Host(ClientHost):
@@ -47,7 +57,9 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
     Raises:
         KvError: The change is malformed or rejected.
     """
-    request = decode(t.ChangeRequest, body, VALUES_MAX)
+    fields = msgspec.structs.asdict(decode(_Request, body, VALUES_MAX))
+    stamp = Stamp.find(fields.pop("stamp"))
+    request = t.ChangeRequest(**fields)
     request.for_console = True
     for operation in request.batch.success if request.batch and request.all_keys else ():
         if deletion := operation.request_delete_range:
@@ -63,11 +75,35 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
             raise KvError(error.code, f"{error.message}; {applied}", hint=error.hint) from None
         raise
     if request.dry_run:
+        # As in a command, the commit is safe because it names the revisions of this plan.
+        if stamp is not None:
+            await _check_stamp(send, request, stamp, response)
         # The warnings say why the routes cannot be read.
         with suppress(KvError):
             summary = await summary_of(Reader(send), _writes(request, response))
             response.notices[:0] = [t.Notice.note(t.NoticeKind.ACCESS, line) for line in summary]
     return msgspec.Raw(encode(response))
+
+
+async def _check_stamp(
+    send: Send, request: t.ChangeRequest, stamp: Stamp, response: t.ChangeResponse
+) -> None:
+    """Reject the plan of an import that would undo the changes after its export."""
+    if stamp.prefix != response.prefix or not response.changes:
+        return
+    # The response has no header if the change was too large for the member's engine.
+    header = (
+        await send(calls.RANGE, t.RangeRequest(stamp.prefix or b"\0", count_only=True))
+    ).header
+    if header is None or header.cluster_id != stamp.cluster_id:
+        return
+    notices, error = await check_stamp(send, request, stamp, Plan.of_response(response))
+    response.notices += notices
+    if error is not None:
+        # Forcing the change also overrides its other rejection, so both are shown.
+        rejection = response.rejection = response.rejection or t.Rejection(error.code)
+        other = rejection.message and f". Its other problem: {rejection.message}"
+        rejection.message, rejection.is_forceable = error.message + other, True
 
 
 def _writes(request: t.ChangeRequest, response: t.ChangeResponse) -> KeyChanges:

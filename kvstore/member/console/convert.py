@@ -17,6 +17,7 @@ from kvstore.errors import Code, ConfigError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
 from kvstore.member.console.static_files import GUARDS
+from kvstore.util.text_encoding import decode_text
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
@@ -42,6 +43,7 @@ class _ParsedKeys(_Keys, omit_defaults=True, kw_only=True):
     prefix_inferred: bool = False
     has_types: bool = False
     quoted: list[bytes] = []
+    stamp: str = ""
 
 
 class Converter:
@@ -111,6 +113,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         MissingPrefixError,
         read_file,
     )
+    from kvstore.documents.planning.baseline import Stamp
 
     file_format = query.get("format", "")
     if file_format not in ("", *FORMATS):
@@ -130,7 +133,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         if default is None:
             raise
         file = read(prefix=default)
-    document = file.document
+    document, stamp = file.document, Stamp.find(decode_text(body, name))
     keys = _ParsedKeys(
         prefix=document.prefix,
         keys=list(document.values.items()),
@@ -141,6 +144,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         prefix_inferred=file.is_prefix_inferred,
         has_types=file.has_types,
         quoted=sorted(key for key in file.quoted if apparent_type(document.values[key])),
+        stamp=stamp.comment().decode() if stamp else "",
     )
     return msgspec.json.encode(keys)
 

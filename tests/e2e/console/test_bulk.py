@@ -13,6 +13,7 @@ from kvstore.changes.folders.tree import files_of, is_key_file, read_tree
 from kvstore.client import Store, op
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
 from kvstore.member.console.convert import FILE_BYTES_MAX
+from kvstore.tools.gitops.baseline import new_stamp
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.bulk import LONG_MS, choose_file, confirm_action, export_as, values
 
@@ -418,6 +419,29 @@ def test_import_accepts_dropped_files_and_prunes(page: Page, db: Store) -> None:
     confirm_action(page, "Import 1 key and delete 1 key")
     expect(page.get_by_text("Done: 2 keys (1 overwritten, 1 deleted)")).to_be_visible()
     assert values(db, "bulk/") == {b"a": b"2"}
+
+
+def test_import_of_a_stamped_export_undoes_later_changes_only_if_forced(
+    page: Page, db: Store
+) -> None:
+    db.put("bulk/a", "1")
+    stamp = new_stamp(db, b"bulk/", db.put("bulk/b", "1")).comment()
+    open_action(page, "import")
+    for value in (b"2", b"3"):
+        choose_file(page, "bulk.yaml", b"a: '%b'\nb: '1'\n%b" % (value, stamp))
+        confirm_action(page, "Import 1 key")
+        expect(page.get_by_text("Done: 1 key")).to_be_visible()
+        page.reload()
+    db.put("bulk/b", "fixed")
+    choose_file(page, "bulk.yaml", b"a: '3'\nb: '1'\n" + stamp)
+    page.get_by_role("button", name="Import 1 key…").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("bulk/b changed after this file was exported")
+    expect(dialog.get_by_role("button", name="Import 1 key")).to_be_disabled()
+    dialog.get_by_label("Force this change").check()
+    dialog.get_by_role("button", name="Import 1 key").click()
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "bulk/") == {b"a": b"3", b"b": b"1"}
 
 
 def test_leaving_during_a_write_requires_confirmation(page: Page, db: Store) -> None:

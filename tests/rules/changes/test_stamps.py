@@ -49,6 +49,20 @@ def apply_in_python(site, name, force=False):
     return site.python(lambda db: db.apply("shop/", text, force=force))
 
 
+def import_in_console(site, name, force=False):
+    """Parse, preview and commit a file, as the page does."""
+    text = Path(f"{name}.yaml").read_text()
+    parsed = site.console("POST", "/ui/convert/parse?name=a.yaml&prefix=shop/", text)
+    keys = {"keys": [{"name": key, "value": value} for key, value in parsed["keys"]]}
+    request = {"prefix": parsed["prefix"], "keys": keys, "prune": True, "force": force}
+    request["stamp"] = parsed.get("stamp", "")
+    plan = site.console("POST", "/ui/change", request | {"dry_run": True})
+    if "rejection" in plan:
+        raise RejectedError(plan["rejection"]["message"])
+    site.console("POST", "/ui/change", request)
+    return plan
+
+
 def names_the_undone_key(_site, result):
     assert re.search(r"shop/zone [^\n]* undoes that", str(result))
 
@@ -64,11 +78,11 @@ STAMP = Rule(
     name="stamped export",
     given=STORED,
     prepare=export_before_each_change,
-    ways=WAYS,
+    ways=WAYS | {"console: import": lambda site, it: import_in_console(site, *it)},
     outcomes=[
         Rejected("changed", ["changed"], "shop/debug, shop/pool(,| and) shop/zone changed after"),
         Rejected("added", ["added"], "shop/debug(,| and) shop/zone changed after"),
-        Rejected("deleted", ["deleted"], "shop/zone changed after .* was exported.*--force"),
+        Rejected("deleted", ["deleted"], "shop/zone changed after .* was exported.*[Ff]orce"),
         Done("fresh", ["fresh"], GREETED),
         Done("forced", ["deleted", True], RESTORED, names_the_undone_key),
         Done("without its stamp", ["unstamped"], RESTORED),

@@ -117,11 +117,13 @@ export const isRunning = () => running > 0 && "The change is still being written
  */
 export async function commitChange(request, { force, unmask, onWait, ...options }) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
+  // An export does not count its own versions as later changes.
+  const headers = request.stamp && { "X-Kvstore-Commit": request.stamp.match(/export-\w+/)[0] };
   running += 1;
   try {
     for (let isRepeated = false; ; isRepeated = true) {
       try {
-        return { ...(await fetchJson("POST", PATH, { json: { ...request, force, unmask: unmask || request.unmask }, ...options })), isRepeated };
+        return { ...(await fetchJson("POST", PATH, { json: { ...request, force, unmask: unmask || request.unmask }, headers, ...options })), isRepeated };
       } catch (error) {
         if (!(error instanceof ApiError) || options.signal?.aborted) throw error;
         if (!UNKNOWN.includes(error.status) || Date.now() > until) {

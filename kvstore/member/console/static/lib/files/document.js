@@ -129,6 +129,7 @@ export async function readDocument(data, source, { format = "", profile = "", ne
       isPrefixInferred: Boolean(parsed.prefix_inferred),
       hasTypes: Boolean(parsed.has_types),
       quoted: parsed.quoted,
+      stamp: parsed.stamp,
       warnings: parsed.warnings ?? [],
     };
   } catch (error) {

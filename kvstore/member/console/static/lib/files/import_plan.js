@@ -22,5 +22,5 @@ export function importRequest(read, target, { prunes }) {
     has_types: read.hasTypes,
     split_file: toBase64(bytesOf(read.splitFile ?? "")),
   };
-  return { prefix: toBase64(target), keys, prune: prunes, all_keys: prunes && !target.length };
+  return { prefix: toBase64(target), keys, stamp: read.stamp, prune: prunes, all_keys: prunes && !target.length };
 }
