@@ -61,6 +61,12 @@ def list_name(name: str) -> str:
     return INDEX.split(name, maxsplit=1)[0] if "[" in name else name
 
 
+def property_of(key: bytes) -> bytes:
+    """Return what a key shares with its other spellings, and with the other items of its list."""
+    outermost = list_name(key.decode(errors="surrogateescape"))
+    return loose_name(outermost.encode(errors="surrogateescape"))
+
+
 def item_steps(name: str) -> ItemPath:
     """Return the path of an item within its list: ``a[0].b`` has 0 and ``b``."""
     parts = INDEX.split(name, maxsplit=DEPTH_MAX // 2)[1:] if "[" in name else []

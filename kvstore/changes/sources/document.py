@@ -28,8 +28,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
-from kvstore.documents.properties import dotted_key, dotted_prefixes, list_name
-from kvstore.documents.variable_names import variable_name
+from kvstore.documents.properties import dotted_key, dotted_prefixes, property_of
 from kvstore.documents.whole_file import is_whole_file
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes
@@ -211,11 +210,11 @@ def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> K
         return None
     stored = {key: _properties(key, value) for key, value in stored_layer(listing).values.items()}
     # A property may move to another key: in another spelling, or in a file that is stored whole.
-    kept = {_property_of(leaf.name) for leaf in body.leaves}
+    kept = {property_of(leaf.name) for leaf in body.leaves}
     names = (name for key in replaced for name in stored.get(key, ()))
-    lost = [name for name in names if _property_of(name.removeprefix(prefix)) not in kept]
+    lost = [name for name in names if property_of(name.removeprefix(prefix)) not in kept]
     # A secret that the file lacks is no evidence that the prefix is right.
-    unnamed = [key for key in plan.kept_secrets if _property_of(key[len(prefix) :]) not in kept]
+    unnamed = [key for key in plan.kept_secrets if property_of(key[len(prefix) :]) not in kept]
     total = sum(map(len, stored.values())) - len(unnamed)
     has_values = any(leaf.name or leaf.value for leaf in body.leaves)
     if (has_values and total <= SMALL_DOCUMENT_MAX) or 2 * len(lost) <= total:
@@ -233,12 +232,6 @@ def _properties(key: bytes, value: bytes) -> list[bytes]:
         with suppress(FormatError, KvError):
             return [key + leaf.name for leaf in parse_body(value, format_of_value(value)).leaves]
     return [key]
-
-
-def _property_of(name: bytes) -> bytes:
-    """Return what all spellings share, such as ``db/max-pool`` and ``DB_MAXPOOL``."""
-    outer = list_name(name.decode(errors="surrogateescape")).encode(errors="surrogateescape")
-    return variable_name(outer).replace(b"_", b"")
 
 
 def _guards(

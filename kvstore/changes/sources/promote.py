@@ -28,13 +28,13 @@ from kvstore.documents.planning.hint_plan import PlanOptions
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.documents.properties import list_name, loose_name
+from kvstore.documents.properties import property_of
 from kvstore.documents.values import ParseError, parse_document
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import counted, escape_bytes
 
 type _Names = dict[bytes, bytes]
-"""A key's name without its prefix, by its ``_property``."""
+"""A key's name without its prefix, by its ``property_of``."""
 
 
 class _Environment(NamedTuple):
@@ -79,8 +79,8 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
         raise ChangeConflictError(f"there are no keys to promote under {escape_bytes(origin)}")
 
     own = source.own | target.own
-    own |= {_property(name): name for name in values if policies.is_secret(prefix + name)}
-    allowed = set(map(_property, promote.allow_missing))
+    own |= {property_of(name): name for name in values if policies.is_secret(prefix + name)}
+    allowed = set(map(property_of, promote.allow_missing))
     needed = {it: name for it, name in source.present.items() if it in own and it not in allowed}
     if source.is_hidden or target.is_hidden:
         await _check_hidden_secrets(host, source, target, allowed)
@@ -89,7 +89,7 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
     _check_present(prefix, [name for it, name in needed.items() if it not in target.present])
 
     stored = target.configuration.values
-    skipped = {name for name in (*values, *stored) if _property(name) in own}
+    skipped = {name for name in (*values, *stored) if property_of(name) in own}
     untouched = skipped | source.leased | target.leased
     keys = SourceKeys(
         prefix,
@@ -135,7 +135,7 @@ async def _read(host: Host, prefix: bytes, listing: Listing, policies: Policies)
     present = dict(own)
     for name, value in layer.values.items():
         if t.is_secret_value(policies, prefix + name, value):
-            own.setdefault(_property(name), name)
+            own.setdefault(property_of(name), name)
             if is_placeholder(value, layer.hints.get(name, NO_HINT).kind):
                 continue
         present |= _names({name: value})
@@ -178,13 +178,7 @@ def _names(values: Mapping[bytes, bytes]) -> _Names:
             document = parse_document(whole.decode())
             if isinstance(document, dict):
                 names += [leaf.name for leaf in members_of(document, ())]
-    return {_property(name): name for name in names}
-
-
-def _property(name: bytes) -> bytes:
-    """Return what a name shares with its other spellings, and with the other items of its list."""
-    outermost = list_name(name.decode(errors="surrogateescape"))
-    return loose_name(outermost.encode(errors="surrogateescape"))
+    return {property_of(name): name for name in names}
 
 
 def _check_present(target: bytes, missing: list[bytes]) -> None:

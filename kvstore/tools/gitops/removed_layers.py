@@ -3,6 +3,8 @@
 The evidence is that a key of the layer came from this source: its export or its Git history had it.
 """
 
+from bisect import bisect_left
+
 from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.documents.planning.source import DIRTY, SourceKeys
@@ -14,15 +16,19 @@ def removed_from_layers(source: SourceKeys, preview: t.ChangeResponse) -> list[b
     The source's baseline and stamp must be those of its prefix and of the store's cluster.
     """
     layers = [each.key for each in preview.notices if each.kind == t.NoticeKind.EMPTIED_LAYER]
-    deleted = [each for each in preview.changes if each.change == "deleted"]
+    deleted = {each.key: each for each in preview.changes if each.change == "deleted"}
+    keys = sorted(deleted)
     added = sum(each.change == "added" and each.key not in layers for each in preview.changes)
     is_mostly_stored = 2 * added < len(source.values)
     names = []
     for layer in layers:
-        for change in (each for each in deleted if each.key.startswith(layer)):
+        position = bisect_left(keys, layer)
+        while position < len(keys) and keys[position].startswith(layer):
+            change = deleted[keys[position]]
             if _had(source, change) or (is_mostly_stored and _may_have_had(source, change)):
                 names.append(change.key.removeprefix(source.prefix))
                 break
+            position += 1
     return names
 
 
