@@ -27,10 +27,11 @@ RETURN_SECONDS: Final = 15.0
 PROGRAM: Final = """
 load() { cat config.json >> loaded; }
 trap load HUP
-load
+cat config.json > loaded
 while :; do sleep 0.2; done
 """
-READY: Final = "test -e loaded && ! grep -q hang config.json"
+READY: Final = "test -e loaded && ! grep -q hang loaded"
+"""Only a restart cures a program that has loaded ``hang``."""
 
 type Steps = Iterator[tuple[str, str]]
 

@@ -100,11 +100,13 @@ def check_rollouts_and_restart(recipe: Recipe) -> None:
 
 
 def check_refused_reload(recipe: Recipe, edit: str, reason: str) -> None:
+    pids = recipe.program_pids()
     with socket.create_server(("127.0.0.1", 0)) as other_program:
         output = recipe.roll_out(edit.format(other_program.getsockname()[1]))
     assert reason in output.partition("rolled back")[2], output
     recipe.wait_applied()
     recipe.wait_good_edit()
+    assert pids & recipe.program_pids(), "a restart would close the listeners"
 
 
 def check_start(recipe: Recipe) -> None:

@@ -20,11 +20,12 @@ Each *attempt* gives one version to the program. ``TRANSITIONS`` enforces this t
     RELOADING       --min-uptime passes                 STARTING
     STARTING        the program is ready                SETTLING
                     the change is undone                IDLE
+                    a reloaded change is never ready    SIGNALING, with the last good values
     SETTLING        --min-uptime passes                 REGISTERING
     REGISTERING     the store responds, or is down      IDLE
     any attempt     the first start fails               LOADING_CACHE
                     a change fails                      LAUNCHING, or IDLE if undisturbed
-                    a recovery fails                    IDLE
+                    a recovery fails                    IDLE, or LAUNCHING after a reload
     LOADING_CACHE   there are values to try             CHECKING or LAUNCHING
                     there are none, but a program runs  IDLE
     any phase       a stop, or nothing is left to run   ENDED
@@ -34,6 +35,7 @@ The generated tests check these invariants:
 - Values are reported as applied only while the program serves them, and otherwise as rejected.
 - Values that fail ``--check`` never reach the program, and stop nothing.
 - Values that are withdrawn during their check never reach the program.
+- A program that can reload its last good values is not restarted for them.
 - A full disk stops no serving program, and the change is applied once there is space.
 - A serving program is stopped only in its turn, and a registered one only after a drain.
 - A program that has exited is neither registered nor ready, in any phase.
@@ -57,6 +59,8 @@ UNFINISHED_STARTS_MAX: Final = 2
 RETRY_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 30.0
 """The pause before a change that found the disk full is tried again doubles up to this."""
+UNDO_SECONDS: Final = 5.0
+"""How long a program may stay unready after reloading its last good values, until it restarts."""
 EXPLAIN_SECONDS: Final = 3.0
 """How long a start may take before its failing check is shown, and how often that is updated."""
 
@@ -101,7 +105,7 @@ TRANSITIONS: Final = {
     Phase.LAUNCHING: {Phase.STARTING, *_AFTER_FAILURE},
     Phase.SIGNALING: {Phase.RELOADING, *_AFTER_FAILURE},
     Phase.RELOADING: {Phase.STARTING, *_AFTER_FAILURE},
-    Phase.STARTING: {Phase.SETTLING, *_AFTER_FAILURE},
+    Phase.STARTING: {Phase.SETTLING, Phase.SIGNALING, *_AFTER_FAILURE},
     Phase.SETTLING: {Phase.REGISTERING, *_AFTER_FAILURE},
     Phase.REGISTERING: {Phase.IDLE, *_AFTER_FAILURE},
     Phase.LOADING_CACHE: {Phase.CHECKING, *_AFTER_FAILURE},
@@ -117,7 +121,7 @@ class Purpose(enum.Enum):
     CHANGE = enum.auto()
     """A new version. If it fails, the last good values are recovered."""
     RECOVERY = enum.auto()
-    """A restart with values that have worked before. If it fails, nothing else is left."""
+    """A reload or restart with values that have worked before. After that, nothing is left."""
 
 
 class Version(msgspec.Struct, frozen=True):

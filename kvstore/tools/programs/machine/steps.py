@@ -23,6 +23,7 @@ from kvstore.tools.programs.machine.state import (
     RETRY_SECONDS,
     RETRY_SECONDS_MAX,
     TRANSITIONS,
+    UNDO_SECONDS,
     UNFINISHED_STARTS_MAX,
     Attempt,
     Phase,
@@ -265,6 +266,13 @@ class Machine:
     def _return_to_good(self) -> list[Effect]:
         return [Log("restarting with the last good values"), *self._recover()]
 
+    def _reload_good(self) -> list[Effect]:
+        """Undo a reload without a restart, because the program may still serve its old values."""
+        good = self.state.good
+        self.state.attempt = Attempt(good, Purpose.RECOVERY, is_reload=True)
+        self._enter(Phase.SIGNALING)
+        return [Log("reloading the last good values"), *self._save(Starts()), Reload(good)]
+
     def _recover(self) -> list[Effect]:
         self.state.attempt = Attempt(self.state.good, Purpose.RECOVERY)
         # If these values are killed too, the next process tries the cluster's again.
@@ -305,7 +313,7 @@ class Machine:
     def _delivered(self, seen: Observation) -> list[Effect]:
         state, settings = self.state, self._settings
         if seen.error and state.attempt.purpose is Purpose.RECOVERY:
-            return self._abort(seen.error)
+            return self._return_to_good() if state.attempt.is_reload else self._abort(seen.error)
         if seen.error and state.phase is Phase.SIGNALING:
             # Only some of the files may have been replaced. The start has ended without a kill.
             effects = [*self._save(Starts()), *self._failed(seen, seen.error)]
@@ -321,8 +329,10 @@ class Machine:
         return []
 
     def _await_readiness(self, seen: Observation) -> None:
-        state = self.state
-        self._enter(Phase.STARTING, seen.now + self._settings.ready_seconds)
+        state, seconds = self.state, self._settings.ready_seconds
+        if state.attempt.is_reload and state.attempt.purpose is Purpose.RECOVERY:
+            seconds = min(seconds, UNDO_SECONDS)
+        self._enter(Phase.STARTING, seen.now + seconds)
         state.attempt.explain_at = seen.now + EXPLAIN_SECONDS
         if self._settings.has_http_readiness:
             state.respond_by = state.deadline
@@ -354,12 +364,12 @@ class Machine:
         limit = f"{settings.ready_seconds:g}s (--ready-timeout)"
         reason = f"{settings.name} was not ready within {limit}"
         details = f"{reason}: {seen.problem}"
-        if state.attempt.is_reload:
-            # The program still has callers. The rejection goes first, because a rollout would take
-            # the drain for a planned stop, and give the change to another instance.
-            rejection = Reject(state.attempt.version, details)
-            return [rejection, Action.DRAIN, Withdraw(reason), *self._return_to_good()]
-        return [Withdraw(reason), *self._failed(seen, details)]
+        if not state.attempt.is_reload:
+            return [Withdraw(reason), *self._failed(seen, details)]
+        if state.attempt.purpose is Purpose.CHANGE:
+            return [Reject(state.attempt.version, details), *self._reload_good()]
+        # The program still has callers.
+        return [Action.DRAIN, Withdraw(reason), *self._return_to_good()]
 
     def _explain(self, seen: Observation) -> list[Effect]:
         """Show which check a slow start or reload is waiting for."""
@@ -430,6 +440,8 @@ class Machine:
             attempt.failure = reason
             self._enter(Phase.LOADING_CACHE)
             return [LoadCache(attempt.version)]
+        if attempt.purpose is Purpose.RECOVERY and attempt.is_reload:
+            return self._return_to_good()
         if attempt.purpose is Purpose.RECOVERY:
             self._enter(Phase.IDLE)
             return [Log("the last good values failed too", reason)]

@@ -225,10 +225,18 @@ def test_command_that_is_never_ready_is_rejected_within_one_turn(scene):
     ]
 
 
-def test_late_reload_is_rejected_and_then_drained(scene: Scene) -> None:
+LATE = "rejected: server was not ready within 0s (--ready-timeout): status 503"
+
+
+def test_late_reload_is_undone_without_a_restart(scene: Scene) -> None:
     scene.run("a", "hang", reload_signal=HUP, is_service=True)
-    reason = "rejected: server was not ready within 0s (--ready-timeout): status 503"
-    assert scene.log[6:12] == [HUP, reason, "drain", "take", TERM, "start a"]
+    assert scene.log[6:10] == [HUP, LATE, HUP, "ready"]
+    assert scene.log.count("start a") == 1
+
+
+def test_program_that_stays_unready_after_the_undo_is_drained_and_restarted(scene: Scene) -> None:
+    scene.run("a", lambda: scene.unready.add("a"), "hang", reload_signal=HUP, is_service=True)
+    assert scene.log[6:13] == [HUP, LATE, HUP, "drain", "take", TERM, "start a"]
 
 
 def test_rollback_does_not_wait_for_the_ready_timeout(scene):

@@ -70,6 +70,7 @@ BUGS = {
     "takes a reload for a hang": ("liveness", State, "should_respond", lambda *_: True),
     "takes an error for a hang": ("liveness", Machine, "_judge_liveness", require_readiness),
     "lets a start hang": ("recovery", State, "should_respond", only_once_ready),
+    "restarts to undo a reload": ("undo", Machine, "_reload_good", Machine._return_to_good),
     "does not drain a late reload": ("drain", Machine, "step", step_without(Action.DRAIN)),
     "misses a crash during a check": ("exit", Machine, "_checking", only_await_the_check),
     "waits silently": ("reason", Machine, "_explain", lambda *_: []),

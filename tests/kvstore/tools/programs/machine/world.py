@@ -27,6 +27,7 @@ INVARIANTS = {
     "evidence": "values are reported as applied only while the program serves them",
     "check": "values that fail the check never reach the program, and stop nothing",
     "withdrawal": "values whose rollout ends during their check never reach the program",
+    "undo": "a program that can reload its last good values is not restarted for them",
     "space": "a serving program is not stopped for files that cannot be written",
     "turn": "a serving program is stopped only in its turn, and the turn ends",
     "probes": "a serving program is ready, and one that is stopped is not",
@@ -298,7 +299,7 @@ class Program:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._value, self._since = "", 0
+        self._value, self._since, self._was_reloaded = "", 0, False
         self.is_running = self.is_passing = self.is_deadlocked = False
         self._failing_since = math.inf
         self.exit_code = 0
@@ -354,12 +355,13 @@ class Program:
     def start(self, *_: object) -> None:
         self._world.trace.append(f"start {self._world.file}")
         self.is_running, self._value, self._since = True, self._world.file, self._world.now
-        self.is_deadlocked = self._world.hung_starts > 0
+        self.is_deadlocked, self._was_reloaded = self._world.hung_starts > 0, False
         self._world.hung_starts -= self.is_deadlocked
 
     def send(self, _: int) -> None:
         if "hang" not in self._value and "bad" not in self._world.file:
             self._value, self._since = self._world.file, self._world.now
+            self._was_reloaded = True
 
     def stop(self) -> None:
         world = self._world
@@ -367,6 +369,8 @@ class Program:
             world.require("turn", world.container.turns.is_granted)
             world.require("space", world.has_space)
         if self.is_running:
+            can_undo = self._was_reloaded and kind_of(self._value) == "sick" and world.has_space
+            world.require("undo", not can_undo)
             self.before_stop()
         world.require("probes", not world.container.probes.is_ready)
         self.is_running = False
