@@ -35,6 +35,7 @@ class Package(NamedTuple):
         setting: That file's content, with a place for a word.
         probe: A command that prints the word that the running program uses.
         bad_change: A script that breaks the stored folder.
+        startup_files: The files that no rollout can try, because only start scripts read them.
     """
 
     anchor: str
@@ -45,6 +46,7 @@ class Package(NamedTuple):
     setting: str
     probe: str
     bad_change: str
+    startup_files: tuple[str, ...] = ()
 
 
 SSHD: Final = Package(
@@ -79,6 +81,7 @@ POSTGRESQL: Final = Package(
     setting="cluster_name = '{}'\n",
     probe="runuser -u postgres -- psql -h $STATE -p $PORT -c 'show cluster_name'",
     bad_change="mv pg_hba.conf renamed.conf",
+    startup_files=("environment", "pg_ctl.conf", "start.conf"),
 )
 APACHE: Final = Package(
     "apache",
@@ -93,7 +96,21 @@ APACHE: Final = Package(
     setting='ErrorDocument 404 "the {} text"\n',
     probe="curl -s 127.0.0.1:$PORT/missing",
     bad_change="rm conf-enabled/local.conf; echo Typo >> mods-available/dir.conf",
+    startup_files=("envvars",),
 )
+CERTIFICATE: Final = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+SECRET_FILES: Final = {
+    "certs/site.pem": f"{CERTIFICATE}-----BEGIN PRIVATE KEY-----\nAAAA\n",
+    "private/old site": "-----BEGIN RSA PRIVATE KEY-----\r\nAAAA\r\n",
+    "htpasswd": "ann:rqXexS6ZhobKA\n",
+    "basic-users": "# staff\nann@example.com:$apr1$salt$hash\n",
+    "sha-users": "ann:{SHA}AAAA\n",
+    "digest-users": f"ann:the realm:{'0a' * 16}\n",
+}
+PUBLIC_FILES: Final = {
+    "certs/chain.pem": CERTIFICATE,
+    "no-passwd.txt": "# A key starts with -----BEGIN PRIVATE KEY-----\n",
+}
 
 
 class Machine:
@@ -197,8 +214,16 @@ def test_shipped_folder_follows_the_store(package: Package, machine: Machine) ->
     live.write_text(package.setting.format("first"))
     live.chmod(0o604)
     (machine.live / "notes").write_text("shipped\n")
+    for name, content in (SECRET_FILES | PUBLIC_FILES).items():
+        (machine.live / name).parent.mkdir(exist_ok=True)
+        (machine.live / name).write_text(content)
     shipped = machine.files()
     machine.store()
+    prefix = f"config/{package.name}/"
+    keys = machine.check(f"kvstore get --prefix {prefix} --keys-only").splitlines()
+    names = {key.removeprefix(prefix) for key in keys}
+    assert names >= PUBLIC_FILES.keys()
+    assert not names & {*SECRET_FILES, *package.startup_files}
     machine.run.start()
     machine.wait_for_word("first")
     assert machine.files() == shipped
