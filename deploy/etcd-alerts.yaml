@@ -7,6 +7,8 @@
 # because a write waits for only one sync: the first is the warning, and the second is the critical alert.
 # The request alerts follow the rules of those for REST in kvstore-alerts.yaml: they ignore clients' mistakes,
 # waits for a held lock, calls that are slow by design, and fewer than three failed or slow calls per minute.
+#
+# kvstore-alerts.yaml explains the `unless` for the last two minutes.
 groups:
 - name: etcd-members
   rules:
@@ -109,6 +111,13 @@ groups:
       ) > 0.05)
         / sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m]))
         > 0.05
+      unless sum without (grpc_code, grpc_type) (
+        rate(kvstore_grpc_failures_total{job=~".*etcd.*"}[2m])
+        or rate(grpc_server_handled_total{
+          job=~".*etcd.*",
+          grpc_code=~"DataLoss|DeadlineExceeded|Internal|ResourceExhausted|Unavailable|Unknown"
+        }[2m])
+      ) <= 0.05 * sum without (grpc_code, grpc_type) (rate(grpc_server_handled_total{job=~".*etcd.*"}[2m]))
     for: 5m
     labels: {severity: critical}
     annotations:
@@ -139,7 +148,9 @@ groups:
       runbook_url: docs/runbooks/slow.md#etcdgrpcrequestsslow
 
   - alert: etcdHighNumberOfFailedProposals
-    expr: rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[15m]) > 5
+    expr: |
+      rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[15m]) > 5
+        unless rate(etcd_server_proposals_failed_total{job=~".*etcd.*"}[2m]) <= 5
     for: 15m
     labels: {severity: warning}
     annotations:

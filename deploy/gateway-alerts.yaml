@@ -2,6 +2,7 @@
 # `promtool test rules deploy/gateway-alerts-test.yaml` shows when each of them fires.
 # The scrape job's name must contain `kvstore` and then `gateway`, as in `kvstore-gateway-staging`.
 # Aggregations use `without`, so that labels such as `namespace` keep the gateways of different clusters apart.
+# kvstore-alerts.yaml explains the `unless` for the last two minutes.
 groups:
 - name: kvstore-gateway
   rules:
@@ -81,6 +82,15 @@ groups:
         / sum without (instance, pod, route, method, code, grpc_status) (
           rate(kvstore_gateway_requests_total{service!=""}[5m])
         ) > 0.05
+      unless sum without (instance, pod, route, method, code, grpc_status) (
+        rate(kvstore_gateway_requests_total{service!="", code=~"5.."}[2m])
+        or rate(kvstore_gateway_requests_total{
+          service!="", code!~"4..", grpc_status=~"UNKNOWN|DEADLINE_EXCEEDED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS"
+        }[2m])
+      )
+        <= 0.05 * sum without (instance, pod, route, method, code, grpc_status) (
+          rate(kvstore_gateway_requests_total{service!=""}[2m])
+        )
     for: 5m
     labels: {severity: critical}
     annotations:
@@ -103,7 +113,9 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayinstancesunstable
 
   - alert: KvstoreGatewayRetriesExhausted
-    expr: increase(kvstore_gateway_retry_budget_exhausted_total[5m]) > 0
+    expr: |
+      increase(kvstore_gateway_retry_budget_exhausted_total[5m]) > 0
+        unless increase(kvstore_gateway_retry_budget_exhausted_total[2m]) == 0
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -114,7 +126,9 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayretriesexhausted
 
   - alert: KvstoreGatewayFull
-    expr: increase(kvstore_gateway_connections_rejected_total[5m]) > 0
+    expr: |
+      increase(kvstore_gateway_connections_rejected_total[5m]) > 0
+        unless increase(kvstore_gateway_connections_rejected_total[2m]) == 0
     for: 5m
     labels: {severity: critical}
     annotations:
@@ -126,7 +140,9 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayfull
 
   - alert: KvstoreGatewaySpansDropped
-    expr: increase(kvstore_gateway_spans_dropped_total[10m]) > 0
+    expr: |
+      increase(kvstore_gateway_spans_dropped_total[10m]) > 0
+        unless increase(kvstore_gateway_spans_dropped_total[2m]) == 0
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -137,7 +153,9 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayspansdropped
 
   - alert: KvstoreGatewayLogLinesDropped
-    expr: increase(kvstore_gateway_log_lines_dropped_total[10m]) > 0
+    expr: |
+      increase(kvstore_gateway_log_lines_dropped_total[10m]) > 0
+        unless increase(kvstore_gateway_log_lines_dropped_total[2m]) == 0
     for: 10m
     labels: {severity: warning}
     annotations:

@@ -1,6 +1,9 @@
 # Prometheus alerts for conditions that etcd's alerts do not cover: REST requests, quotas, corrupt files, rebuilt
 # or replaced members, clocks, backups, certificates, rollouts and limits. Load this file together with
 # etcd-alerts.yaml or etcd's own alerts. See docs/runbooks/README.md for how to respond.
+#
+# A rule whose window is as long as its `for` would start firing minutes after a brief outage has ended, so it has an
+# `unless` for the last two minutes. With `and` instead, scrapes too rare for that window would silence the rule.
 groups:
 - name: kvstore-rest
   rules:
@@ -27,6 +30,8 @@ groups:
         sum without (result) (rate(kvstore_rest_requests_total{result=~"quota|overload|unavailable|internal"}[5m]))
           > 0.05
       ) / sum without (result) (rate(kvstore_rest_requests_total[5m])) > 0.05
+      unless sum without (result) (rate(kvstore_rest_requests_total{result=~"quota|overload|unavailable|internal"}[2m]))
+        <= 0.05 * sum without (result) (rate(kvstore_rest_requests_total[2m]))
     for: 5m
     labels: {severity: critical}
     annotations:
@@ -379,7 +384,7 @@ groups:
       runbook_url: docs/runbooks/slow.md#kvstorememberstalls
 
   - alert: KvstoreOverloaded
-    expr: rate(kvstore_overload_seconds_total[5m]) > 0.2
+    expr: rate(kvstore_overload_seconds_total[5m]) > 0.2 unless rate(kvstore_overload_seconds_total[2m]) <= 0.2
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -402,9 +407,15 @@ groups:
 
   - alert: KvstoreRequestsRefused
     expr: |
-      increase(kvstore_proposals_rejected_total[5m]) + increase(kvstore_reads_rejected_total[5m])
-        + increase(kvstore_passwords_rejected_total[5m]) > 0
-      or sum without (lane) (increase(kvstore_queue_rejected_total[5m])) > 0
+      (
+        increase(kvstore_proposals_rejected_total[5m]) + increase(kvstore_reads_rejected_total[5m])
+          + increase(kvstore_passwords_rejected_total[5m]) > 0
+        unless increase(kvstore_proposals_rejected_total[2m]) + increase(kvstore_reads_rejected_total[2m])
+          + increase(kvstore_passwords_rejected_total[2m]) == 0
+      ) or (
+        sum without (lane) (increase(kvstore_queue_rejected_total[5m])) > 0
+        unless sum without (lane) (increase(kvstore_queue_rejected_total[2m])) == 0
+      )
     for: 5m
     labels: {severity: warning}
     annotations:

@@ -148,6 +148,69 @@ def test_promtool_accepts_rules_and_every_alert_fires(tmp_path: Path) -> None:
     assert names == set(re.findall(r'alertname="(\w+)"', expected))
 
 
+FAILURE_COUNTERS: Final = (
+    'kvstore_rest_requests_total{job="etcd", result="unavailable"}',
+    'grpc_server_handled_total{job="etcd", grpc_code="Unavailable"}',
+    'etcd_server_proposals_failed_total{job="etcd"}',
+    'kvstore_overload_seconds_total{job="etcd"}',
+    'kvstore_proposals_rejected_total{job="etcd"}',
+    'kvstore_reads_rejected_total{job="etcd"}',
+    'kvstore_passwords_rejected_total{job="etcd"}',
+    'kvstore_queue_rejected_total{job="etcd", lane="a"}',
+    'kvstore_gateway_requests_total{service="web", code="503"}',
+    "kvstore_gateway_retry_budget_exhausted_total",
+    "kvstore_gateway_connections_rejected_total",
+    "kvstore_gateway_spans_dropped_total",
+    "kvstore_gateway_log_lines_dropped_total",
+)
+SUSTAINED_ALERTS: Final = {
+    "KvstoreRESTRequestsFail": 2,
+    "etcdHighNumberOfFailedGRPCRequests": 2,
+    "etcdHighNumberOfFailedProposals": 1,
+    "KvstoreOverloaded": 1,
+    "KvstoreRequestsRefused": 1,
+    "KvstoreGatewayServiceFails": 1,
+    "KvstoreGatewayRetriesExhausted": 1,
+    "KvstoreGatewayFull": 1,
+    "KvstoreGatewaySpansDropped": 1,
+    "KvstoreGatewayLogLinesDropped": 1,
+}
+"""The alerts that those counters cause, each with its number of severities."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("scrape_seconds", "outage_seconds"),
+    [(15, 150), (60, 180), (150, 1500)],
+)
+def test_failure_alerts_ignore_a_brief_outage_but_not_a_long_one(
+    scrape_seconds: int, outage_seconds: int, tmp_path: Path
+) -> None:
+    if shutil.which("promtool") is None:
+        pytest.skip("promtool is not installed: it comes with Debian's package prometheus")
+    start, end = 300, 1800
+    times = range(0, end + 1, scrape_seconds)
+    values = " ".join(str(1000 * min(max(time - start, 0), outage_seconds)) for time in times)
+    fired = SUSTAINED_ALERTS if start + outage_seconds == end else {}
+    firing = 'max_over_time(ALERTS{alertstate="firing", alertname!~".*NotScraped"}[1h])'
+    check = {
+        "expr": f"count by (alertname) ({firing})",
+        "eval_time": f"{end}s",
+        "exp_samples": [
+            {"labels": f'{{alertname="{name}"}}', "value": count} for name, count in fired.items()
+        ],
+    }
+    test = {
+        "interval": f"{scrape_seconds}s",
+        "input_series": [{"series": name, "values": values} for name in FAILURE_COUNTERS],
+        "promql_expr_test": [check],
+    }
+    suite = {"rule_files": list(map(str, ALERTS)), "evaluation_interval": "15s", "tests": [test]}
+    file = tmp_path / "test.yaml"
+    file.write_text(json.dumps(suite))
+    _check("promtool", "test", "rules", file)
+
+
 TWO_CLUSTERS: Final = {
     'ALERTS{alertname="etcdNoLeader", alertstate="firing", job="etcd-staging"}': 1,
     'ALERTS{alertname="KvstoreBackupOld", alertstate="firing", job="kvstore-backup"}': 1,
