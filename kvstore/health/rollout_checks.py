@@ -35,7 +35,9 @@ def check_rollouts(status: RolloutStatusResponse, unix_seconds: float = 0.0) -> 
 
 def check_rejections(status: RolloutStatusResponse) -> Iterator[Problem]:
     """Report the instances that may be unable to restart, for ``doctor`` and the console."""
-    if rejecting := [each for each in status.instances if each.error]:
+    # A canary reports rejected candidates until it is back on the stored values. They need no fix.
+    withdrawn = [each.id for each in status.rollouts if each.is_withdrawn and each.id]
+    if rejecting := [e for e in status.instances if e.error and not any(map(e.has, withdrawn))]:
         yield _rejecting(rejecting)
     yield from _unreadable_files(status.instances)
 

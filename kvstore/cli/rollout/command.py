@@ -207,7 +207,7 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
 def status(client: Client, prefix: bytes) -> None:
     """Show the instances under PREFIX, their revisions, and its rollouts."""
     listing = run(RolloutApi(client.transport).status(prefix))
-    write_status(listing)
+    write_status(client, listing)
     note_skipped(listing.skipped)
 
 

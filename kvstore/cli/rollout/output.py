@@ -1,6 +1,7 @@
 """Text and JSON output for ``kvstore rollout``."""
 
 import sys
+from collections.abc import Mapping
 
 import msgspec
 
@@ -11,9 +12,11 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
 from kvstore.cli.rollout.approve import judging_options, show_changes
+from kvstore.client import Client
 from kvstore.documents.type_markers import subject_of
 from kvstore.rollouts.messages import awaited_check
 from kvstore.shared.runtime.json_log import timestamp
+from kvstore.tools.rollout.rejections import rejected_changes
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 
@@ -40,25 +43,25 @@ def resume_hint(rollout: t.Rollout) -> str:
     return next_steps(msgspec.structs.replace(rollout, state=t.RolloutState.PAUSED))
 
 
-def write_status(status: t.RolloutStatusResponse) -> None:
+def write_status(client: Client, status: t.RolloutStatusResponse) -> None:
     """Print rollouts and instances, without any values."""
     if current_options().write_out == "json":
         write_line(msgspec.json.encode(_to_object(status)))
         return
     for rollout in sorted(status.rollouts, key=lambda each: (not each.in_progress, -each.revision)):
         print(*_lines_of(rollout, awaited_check(rollout, status.instances)), "", sep="\n")
-    write_instances(status)
+    write_instances(status, rejected_changes(client, status.instances))
 
 
-def write_instances(status: t.RolloutStatusResponse) -> None:
-    """Print a table of the instances that report."""
+def write_instances(status: t.RolloutStatusResponse, rejected: Mapping[str, int]) -> None:
+    """Print a table of the instances that report, given the changes that they rejected."""
     if not status.instances:
         print("no instance reports")
         return
     canaries = {canary.id for rollout in status.rollouts for canary in rollout.canaries}
     rows = [["INSTANCE", "REGISTRATION", "PREFIXES", "STATUS"]]
     for each in status.instances:
-        state = _state_of(each) + (" (canary)" if each.id in canaries else "")
+        state = _state_of(each, rejected) + (" (canary)" if each.id in canaries else "")
         if each.rollout and any(is_returning(each, rollout) for rollout in status.rollouts):
             state += " (still has the candidates)"
         state += "".join(f" ({note})" for note in each.notes())
@@ -96,9 +99,11 @@ def write_history(rollouts: list[t.Rollout], *, values: bool) -> None:
         print("no rollouts")
 
 
-def _state_of(instance: t.InstanceReport) -> str:
+def _state_of(instance: t.InstanceReport, rejected: Mapping[str, int]) -> str:
     if instance.error:
-        return f"rejected revision {instance.revision}: {escape_text(instance.error)}"
+        revision = rejected.get(instance.id, instance.revision)
+        doubt = "" if instance.rollout or instance.id in rejected else " or earlier"
+        return f"rejected revision {revision}{doubt}: {escape_text(instance.error)}"
     return f"applied revision {instance.revision}" if instance.revision else "starting"
 
 

@@ -15,7 +15,7 @@ from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.messages import LINK_ADVICE
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
-from kvstore.tools.rollout import wait
+from kvstore.tools.rollout import rejections, wait
 from kvstore.types import ChangeRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -161,6 +161,51 @@ def test_doctor_and_diff_report_rejecting_instances(run, db, source):
     assert "1 instance rejected the stored values: b" in run("diff", source(rps="1"))[2]
     problems = check_rollouts(finish(RolloutApi(db.transport).status(b"")))
     assert [each.id for each in problems] == ["rollout-paused", "instances-rejecting"]
+
+
+@pytest.mark.parametrize("action", [t.RolloutAction.ROLL_BACK, t.RolloutAction.ABORT])
+def test_doctor_ignores_rejected_candidates_that_were_withdrawn(db, paused, action):
+    def titles():
+        problems = check_rollouts(finish(RolloutApi(db.transport).status(b"")))
+        return [each.title for each in problems if each.severity != "info"]
+
+    report(db, "a", paused.revision, rollout=paused.id, error="the pool is too small")
+    ended = act(db, paused, action)
+    assert titles() == []
+    report(db, "a", ended.revision, error="the stored values fail too")
+    assert titles() == ["The configuration was rejected by a"]
+
+
+def rejection(run):
+    return run("rollout", "status")[1].decode().splitlines()[-1].split("  ")[-1].strip()
+
+
+def test_status_names_the_last_change_to_the_layers_of_a_rejecting_instance(run, db):
+    db.put("shop/rps", "1")
+    db.put("local/pool", "1")
+    db.delete("local/pool")
+    unrelated = db.put("gateways/a", "up")
+    reporter = t.Reporter([b"shop/", b"local/"], "a", "1")
+    client = Client.of(db.transport)
+    client.call(calls.CONFIG_REPORT, t.ConfigReportRequest(reporter, unrelated, error="no pool"))
+    db.put("shop/rps", "not judged yet")
+    assert rejection(run) == f"rejected revision {unrelated - 1}: no pool (does not take turns)"
+
+    client.call(calls.COMPACT, t.CompactionRequest(unrelated))
+    assert rejection(run).startswith(f"rejected revision {unrelated} or earlier: no pool")
+
+
+def test_status_does_not_blame_a_stored_change_for_rejected_candidates(run, db, paused):
+    report(db, "a", paused.revision, rollout=paused.id, error="no pool")
+    assert rejection(run).startswith(f"rejected revision {paused.revision}: no pool")
+
+
+def test_status_limits_its_history_lookups(run, db, monkeypatch):
+    monkeypatch.setattr(rejections, "LOOKUPS_MAX", 1)
+    revision = db.put("shop/rps", "1")
+    report(db, "a", revision, error="no pool")
+    report(db, "b", revision + 1, error="no pool")
+    assert rejection(run).startswith(f"rejected revision {revision + 1} or earlier: no pool")
 
 
 def test_rollout_of_stored_values_fails_while_an_instance_rejects_them(run, db, source):

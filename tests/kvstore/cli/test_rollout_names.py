@@ -55,5 +55,5 @@ def test_only_a_terminal_gets_the_column(
     monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
     report = t.InstanceReport("1", "host-1", prefixes=[b"shop/"], reload=t.RELOAD_LIVE)
     report.registration = "services/shop/a:80"
-    write_instances(t.RolloutStatusResponse(instances=[report]))
+    write_instances(t.RolloutStatusResponse(instances=[report]), {})
     assert capsys.readouterr().out.splitlines() == [header, row]
