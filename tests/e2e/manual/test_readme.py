@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+import yaml
 
 from tests.e2e.manual import how_do_i
 from tests.e2e.namespaces import may_unshare
@@ -236,8 +237,12 @@ def run_in_one_terminal(network: Network, *pages: str, setup: str = "") -> None:
 def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) -> None:
     names = ("languages.md", "rollouts.md", "gitops.md#Promote staging to production")
     pages = [f"docs/guides/{name}" for name in names]
+    (put,) = re.findall(r"(?m)^\$ (kvstore put .*)", (ROOT / "docs/guides/secrets.md").read_text())
     try:
         run_in_one_terminal(network, *pages, setup=f"export TMPDIR={tmp_path}")
+        network.run("kvstore policy set config/shop/ --require-message")
+        network.run(f"cd {tmp_path}; echo sesame > password.txt; {put}")
+        network.run("kvstore policy delete config/shop/db/password --force")
     finally:
         for prefix in ("config/shop/", "config/shop-local/", "secrets/shop/"):
             network.run(f"curl -X DELETE 'http://127.0.0.1:2379/v1/policies/{prefix}?force'")
@@ -311,3 +316,10 @@ def test_user_pages_run_nothing_from_the_virtual_environment_of_a_clone() -> Non
         if "internals" not in page.parts:
             for block, _ in BLOCK.findall(page.read_text()):
                 assert not re.search(r"(?m)^[^#\n]*\.venv/", block), page
+
+
+def test_readme_kills_and_starts_a_node_of_the_default_compose_cluster() -> None:
+    commands = re.findall(r"`docker compose (kill|start) (\w+)`", (ROOT / "README.md").read_text())
+    assert commands == [("kill", "node3"), ("start", "node3")]
+    services = yaml.safe_load((ROOT / "docker-compose.yml").read_text())["services"]
+    assert "profiles" not in services["node3"]
