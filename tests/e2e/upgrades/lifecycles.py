@@ -30,7 +30,7 @@ trap load HUP
 cat config.json > loaded
 while :; do sleep 0.2; done
 """
-READY: Final = "test -e loaded && ! grep -q hang loaded"
+READY: Final = "test -e loaded && ! grep -q hang config.json loaded"
 """Only a restart cures a program that has loaded ``hang``."""
 
 type Steps = Iterator[tuple[str, str]]
