@@ -238,7 +238,8 @@ def _type_warnings(
     problems: dict[str, list[str]] = {}
     for key, value in written.items():
         old, new = hints.stored.get(key, NO_HINT).kind, hints.wanted[key].kind or "string"
-        problem = "" if new == "string" or is_unquoted(new, value) else type_warning(new, value)
+        is_any = new in ("string", "null") or is_unquoted(new, value)
+        problem = "" if is_any else type_warning(new, value)
         if not problem and key in stored and key in hints.stored and (old or "string") != new:
             problem = f"the type changes from {old or 'string'} to {new}"
         if problem:

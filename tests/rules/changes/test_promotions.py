@@ -132,6 +132,13 @@ def test_types_and_order_are_promoted(site):
     assert site.cli(PROMOTE) == "nothing to change\n"
 
 
+def test_value_of_a_key_that_was_null_is_promoted_without_a_warning(site):
+    site.db.apply(STAGING, {"proxy": None, "port": 1})
+    site.db.put(f"{STAGING}proxy", "http://proxy")
+    assert "warning" not in site.cli(f"{PROMOTE} --yes")
+    assert site.contents()[f"{PRODUCTION}proxy"] == "http://proxy"
+
+
 def test_script_must_confirm_and_a_dry_run_writes_nothing(site):
     site.db.put(f"{STAGING}rps", "200")
     with pytest.raises(RejectedError, match="pass --yes"):
