@@ -102,6 +102,9 @@ async def check_atomic(
     host: Host, request: t.ChangeRequest, keys: Sequence[bytes], transactions: int
 ) -> None:
     """Reject several transactions if a known reader could see the state between them."""
+    limit, advice = "", " raise the members' --max-request-bytes,"
+    if len(keys) > t.BATCH_CHANGES_MAX:
+        limit, advice = f" of at most {t.BATCH_CHANGES_MAX:,} keys", ""
     for each in await known_readers(Reader(host.send), common_prefix(keys)):
         layers = tuple(each.prefixes)
         if any(key.startswith(layers) for key in keys):
@@ -109,8 +112,7 @@ async def check_atomic(
                 ErrorKind.PARTIAL_UPDATE,
                 f"it needs {transactions} transactions, and {escape_text(each.display_name)} reads "
                 f"{' + '.join(map(escape_bytes, layers))}. Nothing was written; make the change in "
-                "parts that are each valid, raise the members' --max-request-bytes, or "
-                f"{how_to_force(request)}",
+                f"parts{limit} that are each valid,{advice} or {how_to_force(request)}",
             )
 
 

@@ -75,8 +75,8 @@ class Committer:
         lines = list(map(str, response.notices))
         if response.transactions > 1:
             lines.append(
-                f"using {response.transactions} transactions to stay within --max-txn-ops and "
-                "--max-request-bytes; if interrupted, run the command again to finish"
+                f"using {response.transactions} transactions to stay within the server's limits; "
+                "if interrupted, run the command again to finish"
             )
         for line in lines:
             if line not in self._shown:

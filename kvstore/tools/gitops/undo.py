@@ -38,4 +38,7 @@ def undo_advice(
             "only an earlier export or backup undoes this whole run; to undo it, and any later "
             f"change, under {escape_bytes(folder)} alone: kvstore {command}"
         )
-    return f"to undo this whole run, and any later change under the prefix: kvstore {command}"
+    force = " (a large undo needs --force if the keys have a known reader)" if state.keys else ""
+    return (
+        f"to undo this whole run, and any later change under the prefix{force}: kvstore {command}"
+    )

@@ -174,7 +174,7 @@ def test_large_plan_is_split_with_a_notice(run, db, tmp_path, monkeypatch):
         (big / f"{number:03}").write_text("x")
     code, out, err = run("apply", "--yes", "--keys-only", str(big))
     assert (code, out.splitlines()[-1].startswith(b"200 added, revision ")) == (0, True)
-    assert err.startswith("using 2 transactions to stay within --max-txn-ops")
+    assert err.startswith("using 2 transactions to stay within the server's limits")
     assert len({item.revision for item in db.items("big/")}) == 2
     (big / "large").write_bytes(b"x" * 2_000_000)
     code, _, err = run("apply", "--yes", str(big))

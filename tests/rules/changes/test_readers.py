@@ -230,6 +230,7 @@ def test_several_transactions_need_force_if_the_layer_has_a_reader(
         with pytest.raises(KvError, match="2 transactions, and a client at") as raised:
             run_change(site.db.transport, request)
         assert ErrorKind.PARTIAL_UPDATE.matches(raised.value)
+        assert "raise the members' --max-request-bytes" in raised.value.message
     else:
         assert run_change(site.db.transport, request).transactions == 2
     assert (site.db.get(prefix + b"0") is None) == is_rejected
