@@ -1,10 +1,10 @@
 """The merged documents of views. All but small ones are built on the validation threads."""
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -61,6 +61,12 @@ class Documents:
         self._parsed = access.layers.cache
 
     def start(
+        self, view: t.ConfigViewResponse, format_name: str, client: str, *, as_json: bool
+    ) -> SharedResult[Document]:
+        """Start a ``build`` that several calls can wait for, and that outlives them."""
+        return SharedResult(self._tasks, self.build(view, format_name, client, as_json=as_json))
+
+    def build(
         self,
         view: t.ConfigViewResponse,
         format_name: str,
@@ -68,8 +74,8 @@ class Documents:
         *,
         as_json: bool,
         proposed: t.Policy | None = None,
-    ) -> SharedResult[Document]:
-        """Start to build a document with the current policies.
+    ) -> Coroutine[Any, Any, Document]:
+        """Build a document with the current policies. Cancellation drops it if it has not started.
 
         Args:
             view: The values.
@@ -93,7 +99,7 @@ class Documents:
             except TimeLimitExceeded:
                 return _failure(format_name, TOO_SLOW)
 
-        return SharedResult(self._tasks, work())
+        return work()
 
     def _in_one_slice(
         self, build: Callable[[TimeLimit], Document], _: Budget

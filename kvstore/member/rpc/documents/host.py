@@ -22,6 +22,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
+from kvstore.member.rpc.policy.handlers import TOO_BUSY
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
@@ -153,12 +154,13 @@ class MemberHost:
             return await self._status(request.prefix, call)
         if not (isinstance(request, t.PolicyValidateRequest) and request.lists_broken):
             return await call()
+        # With this timeout, the check ends when nobody waits for it.
+        caller = replace(self._caller, timeout_seconds=READERS_SECONDS_MAX)
         try:
             async with asyncio.timeout(READERS_SECONDS_MAX):
-                return await call()
+                return await call_async(self._rpc.policy_validate, request, caller)
         except TimeoutError:
-            problem = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
-            raise KvError(Code.DEADLINE_EXCEEDED, problem) from None
+            raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
 
     async def _status(self, prefix: bytes, call: Callable[[], Awaitable[Any]]) -> Any:
         """List the instances only if a plan needs them, since a large fleet takes seconds."""
@@ -224,8 +226,9 @@ class MemberHost:
 
     async def _has_digest(self, view: t.ConfigViewResponse, tags: Sequence[str]) -> bool:
         for name in FORMATS:
-            building = self._parts.merged.start(view, name, self._caller.address, as_json=False)
-            document = await self._parts.access.outcome(building.then)
+            document = await self._parts.merged.build(
+                view, name, self._caller.address, as_json=False
+            )
             if document.problem is None and document.digest in tags:
                 return True
         return False

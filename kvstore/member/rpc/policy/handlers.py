@@ -14,7 +14,7 @@ from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import CHECKED_PUTS_MAX
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
@@ -62,8 +62,12 @@ SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
 SCANS_MAX: Final = 64
 """The maximum number of such calls in progress."""
+WRITE_CHECKS_MAX: Final = 1024
+"""The same for the checks of types and readers. Most are quick, and the others take turns."""
 CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
+
+TOO_BUSY: Final = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
 
 _GATEWAY: Final = b"gateway/"
 _LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
@@ -105,6 +109,7 @@ class PolicyHandlers:
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)
         self._scans = 0
+        self._write_checks = 0
 
     def policy_set(
         self, request: t.PolicySetRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
@@ -160,7 +165,15 @@ class PolicyHandlers:
         reply: Reply[t.PolicyValidateResponse],
     ) -> None:
         """Check writes against the schemas without applying them."""
-        self._scan(partial(self._validate, request, caller), request, caller, reply)
+        if not (request.types_only or request.readers_only):
+            self._scan(partial(self._validate, request, caller), request, caller, reply)
+            return
+
+        def admitted(identity: Identity) -> None:
+            self._tasks.start(self._check_writes(request, caller, identity), reply)
+
+        admit = partial(self._backend.admit, request, caller, reply, admitted)
+        self._backend.read(caller, reply, admit)
 
     async def view_violations(
         self,
@@ -211,8 +224,6 @@ class PolicyHandlers:
     ) -> t.PolicyValidateResponse:
         header, policies = self._backend.header(), self._backend.machine.policies
         access, client = self._access(identity), (identity.user, caller.address)
-        if request.types_only or request.readers_only:
-            return await self._warnings(request, caller, identity)
         store = self._backend.machine.store
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         values = [
@@ -251,6 +262,22 @@ class PolicyHandlers:
                 warnings = describe_missing(await check.unsupplied(lacked, readers))
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more, warnings)
+
+    async def _check_writes(
+        self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
+    ) -> t.PolicyValidateResponse:
+        """Check types and readers, for only as long as the caller waits."""
+        if self._write_checks >= WRITE_CHECKS_MAX:
+            raise ErrorKind.TOO_MANY_REQUESTS.error()
+        seconds = SCAN_SECONDS_MAX if caller.timeout_seconds is None else caller.timeout_seconds
+        self._write_checks += 1
+        try:
+            async with asyncio.timeout(min(seconds, SCAN_SECONDS_MAX)):
+                return await self._warnings(request, caller, identity)
+        except TimeoutError:
+            raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
+        finally:
+            self._write_checks -= 1
 
     async def _warnings(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity

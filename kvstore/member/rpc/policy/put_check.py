@@ -15,6 +15,7 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.lookalikes import apparent_type, lookalike_warnings
 from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.policy.same_type import keeps_type
 from kvstore.member.rpc.policy.stored_files import Records, StoredFiles
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
@@ -70,18 +71,21 @@ class PutCheck:
         store = self._applier.machine.store
         files, warnings = StoredFiles(store, may_read), []
         for put in puts[:CHECKED_PUTS_MAX]:
-            if put.key.startswith(t.SYSTEM_PREFIX):
+            if put.key.startswith(t.SYSTEM_PREFIX) or self._is_harmless(files, put, hints):
                 continue
-            compare = self._of_folder if put.ignore_value else self._of_put
-            if (comparison := compare(files, put)) is None:
+            is_typed = not apparent_type(put.value) or self.inherits_type(
+                put.key, readers, may_read
+            )
+            if put.ignore_value:
+                comparison = self._of_folder(files, put)
+            else:
+                comparison = self._of_put(files, put, is_typed=is_typed)
+            if comparison is None:
                 continue
             if put.key in hints:
                 comparison = comparison._replace(
                     hints={**comparison.hints, put.key: hints[put.key]}
                 )
-            is_typed = not apparent_type(put.value) or self.inherits_type(
-                put.key, readers, may_read
-            )
             policies = dict.fromkeys(
                 each for key in comparison.after for each in store.policies.with_enclosing(key, b"")
             )
@@ -113,7 +117,25 @@ class PutCheck:
         kinds = (current_type(store, each) for each in filter(may_read, {key, *overridden}))
         return any(kind not in ("", "null") for kind in kinds)
 
-    def _of_put(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:
+    def _is_harmless(
+        self, files: StoredFiles, put: t.PutRequest, hints: Mapping[bytes, str]
+    ) -> bool:
+        """Check whether a put keeps its key's type, and no schema or other key bears on it."""
+        store, key = self._applier.machine.store, put.key
+        if put.ignore_value or not keeps_type(store, key, put.value, hints.get(key)):
+            return False
+        if any(each.schema for each in store.policies.with_enclosing(key, b"")):
+            return False
+        folder = key.rpartition(b"/")[0]
+        return all(
+            each.rpartition(b"/")[0] == folder
+            and not (each.endswith(b"/") or key.startswith((each + b".", each + b"[")))
+            for each in files.around(key)
+        )
+
+    def _of_put(
+        self, files: StoredFiles, put: t.PutRequest, *, is_typed: bool
+    ) -> _Comparison | None:
         key, records = put.key, files.around(put.key)
         if key.endswith(b"/") and not put.value:
             return None
@@ -123,7 +145,7 @@ class PutCheck:
             if not (hinted := self._hints(records)):
                 return None
             prefix = common_folder([key, *hinted])
-        if apparent_type(put.value):
+        if not is_typed:
             records |= files.under(prefix, _SAMPLED_KEYS_MAX)
         records = {each: record for each, record in records.items() if each.startswith(prefix)}
         before = {each: record.value for each, record in records.items()}

@@ -4,5 +4,6 @@ A valid write can still break a service, for example if the service's format can
 result. Only the service knows its layers and format, so each member remembers those of its
 *readers* in memory (``table.py``), with copies of its peers' for when they restart (``copies.py``).
 ``registry.py`` merges the members' tables on request. ``check.py`` then builds each reader's
-document before and after a write, and warns if it breaks.
+document before and after a write, and warns if it breaks. Checks of the same layers take turns
+(``turns.py``), and most puts that keep a key's type need no document (``policy/same_type.py``).
 """

@@ -15,13 +15,14 @@ from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
-from kvstore.member.rpc.document_reads.documents import Document, Documents
+from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.document_reads.snapshot import (
     ActiveRollout,
     Changes,
     Snapshot,
     Values,
 )
+from kvstore.member.rpc.policy.same_type import is_indifferent, keeps_type
 from kvstore.member.rpc.policy.spanning_rules import policies_of, range_of
 from kvstore.member.rpc.readers.overrides import (
     OverrideCheck,
@@ -29,6 +30,7 @@ from kvstore.member.rpc.readers.overrides import (
     describe_overrides,
 )
 from kvstore.member.rpc.readers.table import Selection
+from kvstore.member.rpc.readers.turns import Turns
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.policy.checker import ViolationError, key_text
@@ -85,6 +87,7 @@ class ReaderCheck:
         written = [(key, b"") for key in self._puts]
         if self._policy is not None:
             written.append(range_of(self._policy.prefix))
+        self._only_puts = self._policy is None and not deleted
         self._deleted, self._changed = Coverage(deleted), Coverage(deleted + written)
         auth = access.backend.machine.auth
         self._visibility = Visibility(read_coverage(auth, identity))
@@ -93,22 +96,29 @@ class ReaderCheck:
         writable = write_coverage(auth, identity)
         self._may_write = all(writable.covers(*each) for each in deleted + written)
 
-    async def run(self, readers: Sequence[t.ConfigReader]) -> t.PolicyValidateResponse:
+    async def run(
+        self, readers: Sequence[t.ConfigReader], turns: Turns
+    ) -> t.PolicyValidateResponse:
         """Return one line for each combination of layers and format that the change harms."""
         groups = await self._access.sliced(partial(self._affected, readers))
-        clock = self._access.backend.loop.time
-        deadline = clock() + CHECK_SECONDS_MAX
+        deadline = self._access.backend.loop.time() + CHECK_SECONDS_MAX
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
+        groups = await self._access.sliced(partial(self._at_risk, groups))
         broken: list[str] = []
         created: dict[bytes, bytes] = {}
         rewritten: dict[bytes, bytes] = {}
         mistyped: dict[bytes, str] = {}
         for position, group in enumerate(groups):
-            if position == SELECTIONS_MAX or clock() > deadline:
-                skipped = counted(sum(map(len, groups[position:])), "more reader")
-                warnings.append(f"{skipped} not checked; 'kvstore readers' lists them")
-                break
-            effect, is_broken = await self._effect(first := group[0])
+            first = group[0]
+            async with turns.turn(tuple(first.prefixes), deadline) as has_turn:
+                if position == SELECTIONS_MAX or not has_turn:
+                    count = sum(map(len, groups[position:]))
+                    skipped = counted(count, "more reader" if position else "reader")
+                    warnings.append(f"{skipped} not checked; 'kvstore readers' lists them")
+                    break
+                effect, is_broken = await self._effect(first)
+                before, after = await self._unmasked(first)
+                mistyped |= await self._mistyped(first)
             if effect:
                 layers = self._visibility.reader_layers(first.prefixes)
                 source = " + ".join(map(key_text, layers))
@@ -123,11 +133,9 @@ class ReaderCheck:
                     broken.append(line + self._forget_advice(group))
                 else:
                     warnings.append(line)
-            before, after = await self._unmasked(first)
             for name, secret in after.items():
                 is_new = self._lists_broken and name not in before
                 (created if is_new else rewritten)[name[0]] = secret
-            mistyped |= await self._mistyped(first)
         return t.PolicyValidateResponse(
             warnings=describe_unmasked(rewritten, "overrides") + warnings,
             broken=broken,
@@ -146,10 +154,13 @@ class ReaderCheck:
             command += ["--forget", address]
         return f". To forget a reader that is gone, run '{shlex.join(command)}'"
 
+    def _may_override_secret(self, reader: t.ConfigReader) -> bool:
+        earlier = policies_of(self._access.backend, tuple(reader.prefixes[:-1]), None)
+        return any(policy.secret for policy in earlier)
+
     async def _unmasked(self, reader: t.ConfigReader) -> tuple[Unmasked, Unmasked]:
         """Return the written keys that expose a reader's secrets, before the change and after."""
-        earlier = policies_of(self._access.backend, tuple(reader.prefixes[:-1]), None)
-        if not any(policy.secret for policy in earlier):
+        if not self._may_override_secret(reader):
             return {}, {}
         try:
             snapshot, after = await self._outcome(tuple(reader.prefixes))
@@ -198,6 +209,26 @@ class ReaderCheck:
             if selection in groups or self._concerns(reader.prefixes):
                 groups.setdefault(selection, []).append(reader)
         return list(groups.values())
+
+    def _at_risk(
+        self, groups: list[list[t.ConfigReader]], budget: Budget
+    ) -> Sliced[list[list[t.ConfigReader]]]:
+        """Omit the readers that the change cannot harm, whatever their documents hold."""
+        if self._may_be_applied or not (self._only_puts and groups):
+            return groups
+        for key, value in self._puts.items():
+            if budget.spent():
+                yield
+            if not keeps_type(self._access.store, key, value, self._hints.get(key)):
+                return groups
+        at_risk = []
+        for group in groups:
+            if budget.spent():
+                yield
+            is_safe = is_indifferent(self._access.backend, group[0], self._puts)
+            if not is_safe or self._may_override_secret(group[0]):
+                at_risk.append(group)
+        return at_risk
 
     def _hidden_overrides(
         self, groups: list[list[t.ConfigReader]], budget: Budget
@@ -337,10 +368,9 @@ class ReaderCheck:
         if not _reads_document(reader):
             return ""
         view = t.ConfigViewResponse(layers=values.layers)
-        building = self._documents.start(
+        document = await self._documents.build(
             view, reader.format, self._client, as_json=False, proposed=proposed
         )
-        document: Document = await self._access.outcome(building.then)
         return "" if document.problem is None else document.problem.message
 
 

@@ -11,6 +11,7 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
+from kvstore.member.rpc.readers.turns import Turns
 from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
@@ -42,6 +43,7 @@ class ReaderHandlers:
         self._instances = instances
         self._documents = documents
         self._tasks = tasks
+        self._turns = Turns()
         self.table = registry.table
         self.record = registry.table.record
 
@@ -95,7 +97,7 @@ class ReaderHandlers:
         """Describe the readers that an authorized change breaks, or does not reach."""
         access, documents = self._access, self._documents
         check = ReaderCheck(access, documents, find_violations, change, caller, identity)
-        return await check.run(readers)
+        return await check.run(readers, self._turns)
 
     async def _list(
         self, request: t.ConfigReadersRequest, caller: CallContext

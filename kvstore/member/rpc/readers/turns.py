@@ -1,0 +1,33 @@
+"""Limits the checks that build documents at the same time."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import Final
+from weakref import WeakValueDictionary
+
+RUNNING_MAX: Final = 64
+"""How many checks may hold a reader's layers in memory."""
+
+
+class Turns:
+    """Runs one check at a time for each list of layers.
+
+    A burst of writes thus has one job on the validation threads, and other work waits only for it.
+    """
+
+    def __init__(self) -> None:
+        self._locks: WeakValueDictionary[tuple[bytes, ...], asyncio.Lock] = WeakValueDictionary()
+        self._running = asyncio.Semaphore(RUNNING_MAX)
+
+    @asynccontextmanager
+    async def turn(self, layers: tuple[bytes, ...], deadline: float) -> AsyncIterator[bool]:
+        """Wait for a turn until a deadline of the event loop, and yield whether it came."""
+        async with AsyncExitStack() as stack:
+            has_turn = False
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    await stack.enter_async_context(self._locks.setdefault(layers, asyncio.Lock()))
+                    await stack.enter_async_context(self._running)
+                    has_turn = asyncio.get_running_loop().time() <= deadline
+            yield has_turn

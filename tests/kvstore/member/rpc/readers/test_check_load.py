@@ -1,0 +1,121 @@
+"""The work that a burst of writes causes in the check of their readers."""
+
+import asyncio
+import json
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.changes.readers import check_atomic
+from kvstore.errors import KvError
+from kvstore.member.rpc.document_reads.documents import Document, Documents
+from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX
+from kvstore.member.rpc.policy.handlers import SCANS_MAX
+from kvstore.member.rpc.policy.put_check import PutCheck
+from tests.kvstore.member.api.rest.test_readers import LAYERS, patch, read, ready
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.support.cluster import Cluster
+from tests.support.scenario import run_scenario, scenario
+
+SHOP = "/v1/config?prefix=shop/"
+BURST = 2 * SCANS_MAX
+
+
+def spy(owner: type, name: str) -> Any:
+    return mock.patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
+
+
+async def shop(cluster: Cluster, format_name: str) -> RestClient:
+    """Store a typed layer, which has a reader."""
+    client = RestClient(leader := await ready(cluster))
+    await patch(client, "shop/", {"port": 80, "debug": False, "name": "shop", "ids": [1]})
+    assert await read(leader, f"{SHOP}&format={format_name}") == 200
+    return client
+
+
+@scenario(size=1)
+async def test_burst_that_keeps_types_builds_nothing_and_is_still_checked(cluster: Cluster) -> None:
+    client = await shop(cluster, "json")
+    values = [("port", b"%d" % each) for each in range(BURST)]
+    values += [("debug", b"true"), ("name", b"cart")]
+    with spy(Documents, "build") as build, spy(PutCheck, "_check") as check:
+        puts = (client("PUT", f"/v1/kv/shop/{key}", value) for key, value in values)
+        for response in await asyncio.gather(*puts):
+            assert response.status == 200
+            assert b"cannot check" not in response.body + str(response.headers).encode()
+    assert (build.call_count, check.call_count) == (0, 0)
+    puts = (client("PUT", "/v1/kv/shop/port", b"many") for _ in range(BURST))
+    assert {each.status for each in await asyncio.gather(*puts)} == {409}
+
+
+@pytest.mark.parametrize(
+    ("format_name", "key", "value"),
+    [
+        ("properties", "db/port", b"b"),
+        ("dotenv", "name", b"a\rb"),
+        ("env", "name", b"a\0b"),
+    ],
+)
+def test_value_of_the_same_type_is_rejected_if_it_breaks_a_format(
+    format_name: str, key: str, value: bytes
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(leader := await ready(cluster))
+        keys = [b"shop/db/port", b"shop/db.port"] if key == "db/port" else [b"shop/name"]
+        puts = [t.RequestOp(request_put=t.PutRequest(each, b"a")) for each in keys]
+        hints = [t.KeyHint(each, "string") for each in keys]
+        await leader.call("batch", t.BatchRequest(success=puts, hints=hints))
+        assert await read(leader, f"{SHOP}&format={format_name}") == 200
+        response = await client("PUT", f"/v1/kv/shop/{key}", value)
+        assert response.status == 409
+        assert b"reading it fails" in response.body
+
+    run_scenario(work, 1, size=1)
+
+
+@scenario(size=1)
+async def test_value_of_the_same_type_meets_the_schema_of_another_layer(cluster: Cluster) -> None:
+    client = RestClient(leader := await ready(cluster))
+    await patch(client, "prod/", {"db": {"port": 2}})
+    schema = json.dumps({"properties": {"db": {"properties": {"port": {"maximum": 9}}}}})
+    await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"base/", schema=schema)))
+    assert await read(leader, f"{LAYERS}&format=json") == 200
+    assert (await client("PUT", "/v1/kv/prod/db/port", b"10")).status == 409
+
+
+@scenario(size=1)
+async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Cluster) -> None:
+    client = await shop(cluster, "properties")
+    assert await read(await cluster.wait_leader(), "/v1/config?prefix=base/&format=env") == 200
+    original, running, counts = Documents.build, [], []
+
+    async def build(self: Documents, view: Any, *rest: Any, **options: Any) -> Document:
+        if view.layers[0].prefix == b"shop/":
+            running.append(view)
+            counts.append(len(running))
+            try:
+                await asyncio.sleep(10 * READERS_SECONDS_MAX)
+            finally:
+                running.pop()
+        return await original(self, view, *rest, **options)
+
+    with mock.patch.object(Documents, "build", build):
+        puts = [client("PUT", "/v1/kv/shop/port", b"%d" % each) for each in range(BURST)]
+        burst = asyncio.gather(*puts)
+        await asyncio.sleep(1)
+        bystander = await client("PATCH", "/v1/config?prefix=base/", b'{"path": "/"}')
+        assert b"protected variable PATH" in bystander.body
+        assert not burst.done()
+        assert {each.status for each in await burst} == {200}
+        await asyncio.sleep(0.1)
+    assert (counts, running) == ([1], [])
+
+
+async def test_too_many_keys_for_one_transaction_are_not_blamed_on_their_size() -> None:
+    readers = t.ConfigReadersResponse(readers=[t.ConfigReader(prefixes=[b"shop/"])])
+    host = mock.Mock(send=mock.AsyncMock(return_value=readers))
+    keys = [b"shop/%d" % each for each in range(t.BATCH_CHANGES_MAX + 1)]
+    with pytest.raises(KvError, match="at most 10,000 keys that are each valid, or pass --force"):
+        await check_atomic(host, t.ChangeRequest(b"shop/"), keys, 79)
