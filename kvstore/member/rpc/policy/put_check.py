@@ -124,14 +124,8 @@ class PutCheck:
         store, key = self._applier.machine.store, put.key
         if put.ignore_value or not keeps_type(store, key, put.value, hints.get(key)):
             return False
-        if any(each.schema for each in store.policies.with_enclosing(key, b"")):
-            return False
-        folder = key.rpartition(b"/")[0]
-        return all(
-            each.rpartition(b"/")[0] == folder
-            and not (each.endswith(b"/") or key.startswith((each + b".", each + b"[")))
-            for each in files.around(key)
-        )
+        has_schema = any(each.schema for each in store.policies.with_enclosing(key, b""))
+        return not has_schema and files.is_sole_source(key)
 
     def _of_put(
         self, files: StoredFiles, put: t.PutRequest, *, is_typed: bool

@@ -10,11 +10,13 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.dotnet import DOTNET
+from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.documents.layers import EXTENSIONS, is_unquoted, type_warning
 from kvstore.documents.lookalikes import apparent_type
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import policies_of
+from kvstore.member.rpc.policy.stored_files import StoredFiles
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint, current_type
 
@@ -45,8 +47,12 @@ def is_indifferent(backend: Backend, reader: t.ConfigReader, keys: Collection[by
     layers = tuple(reader.prefixes)
     earlier = layers[:-1]
     # These accept two spellings of a name only while their values are equal.
-    if reader.format in ("properties", DOTNET) or (earlier and reader.format in PROPERTY_OF):
+    if reader.format == DOTNET or (earlier and reader.format in PROPERTY_OF):
         return False
+    if reader.format == "properties":
+        files = StoredFiles(backend.machine.store, lambda _: True)
+        if len(keys) > CHECKED_PUTS_MAX or not all(map(files.is_sole_source, keys)):
+            return False
     if any(key.startswith(earlier) or key in layers for key in keys):
         return False
     # An override without a type must fit that of an earlier layer.

@@ -72,6 +72,14 @@ class StoredFiles:
         """Return a key, and keys above or below it, beside it, or with another spelling of it."""
         return self._records(sorted({key, *self._related_keys(key)}))
 
+    def is_sole_source(self, key: bytes) -> bool:
+        """Check that no other key can set a key's property, by its name or as a file above it."""
+        if len(_SEPARATOR.findall(key)) >= PARTS_MAX:
+            return False
+        own = _levels(key)
+        others = (_levels(each) for each in self.around(key) if each != key)
+        return not any(each.startswith(own) or own.startswith(each) for each in others)
+
     def _starts_file(self, folder: bytes) -> bool:
         by_revision = defaultdict(list)
         for child in self._children_of(folder):
@@ -128,6 +136,11 @@ class StoredFiles:
             for record in map(self._store.get, filter(self._may_read, keys))
             if record and not is_lock_key(record.key, record.lease)
         }
+
+
+def _levels(key: bytes) -> bytes:
+    """Spell a key with a dot after each name and before each index."""
+    return key.removesuffix(b"/").replace(b"/", b".").replace(b"[", b".") + b"."
 
 
 def _are_consecutive(children: Iterable[_Child]) -> bool:

@@ -38,6 +38,7 @@ async def shop(cluster: Cluster, format_name: str) -> RestClient:
 @scenario(size=1)
 async def test_burst_that_keeps_types_builds_nothing_and_is_still_checked(cluster: Cluster) -> None:
     client = await shop(cluster, "json")
+    assert await read(await cluster.wait_leader(), f"{SHOP}&format=properties") == 200
     values = [("port", b"%d" % each) for each in range(BURST)]
     values += [("debug", b"true"), ("name", b"cart")]
     with spy(Documents, "build") as build, spy(PutCheck, "_check") as check:
@@ -87,7 +88,7 @@ async def test_value_of_the_same_type_meets_the_schema_of_another_layer(cluster:
 
 @scenario(size=1)
 async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Cluster) -> None:
-    client = await shop(cluster, "properties")
+    client = await shop(cluster, "yaml")
     assert await read(await cluster.wait_leader(), "/v1/config?prefix=base/&format=env") == 200
     original, running, counts = Documents.build, [], []
 
@@ -102,7 +103,7 @@ async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Clu
         return await original(self, view, *rest, **options)
 
     with mock.patch.object(Documents, "build", build):
-        puts = [client("PUT", "/v1/kv/shop/port", b"%d" % each) for each in range(BURST)]
+        puts = [client("PUT", "/v1/kv/shop/ids", b"[%d]" % each) for each in range(BURST)]
         burst = asyncio.gather(*puts)
         await asyncio.sleep(1)
         bystander = await client("PATCH", "/v1/config?prefix=base/", b'{"path": "/"}')
