@@ -1,7 +1,6 @@
 """``GET /v1/readers``, and the warnings about the readers that a write breaks."""
 
 import asyncio
-import json
 from typing import Any
 
 import pytest
@@ -13,34 +12,12 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.readers import check, registry
 from kvstore.member.rpc.readers.forgotten import FORGOTTEN_MAX, Forgetting, ForgottenReaders
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
-
-LAYERS = "/v1/config?prefix=base/&prefix=prod/"
-
-
-async def ready(cluster: Cluster) -> Host:
-    """Store two layers, and return the leader."""
-    await cluster.wait(
-        lambda: all(host.machine.state_format >= t.FORMAT_WITH_HINTS for host in cluster.hosts)
-    )
-    leader = await cluster.wait_leader()
-    await patch(RestClient(leader), "base/", {"db": {"host": "localhost", "port": 1}})
-    await patch(RestClient(leader), "prod/", {"db": {"host": "db1"}})
-    return leader
-
-
-async def patch(client: RestClient, prefix: str, document: Any) -> list[str]:
-    response = await client("PATCH", f"/v1/config?prefix={prefix}", json.dumps(document).encode())
-    assert response.status == 200, response.body
-    return response.json["warnings"]
-
-
-async def read(host: Host, query: str, caller: CallContext = ANONYMOUS_CALLER) -> int:
-    return (await RestClient(host, replace(caller, address="10.0.0.7"))("GET", query)).status
 
 
 async def listing(host: Host, prefix: str = "", caller: CallContext = ANONYMOUS_CALLER) -> Any:

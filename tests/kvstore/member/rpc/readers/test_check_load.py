@@ -14,8 +14,8 @@ from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX
 from kvstore.member.rpc.policy.handlers import SCANS_MAX
 from kvstore.member.rpc.policy.put_check import PutCheck
-from tests.kvstore.member.api.rest.test_readers import LAYERS, patch, read, ready
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario, scenario
 
