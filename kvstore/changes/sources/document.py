@@ -166,7 +166,7 @@ def plan_write(
             "in 'planned'",
         )
     elif prune and not (request.prune or request.planned or has_read(request)):
-        objection = _mass_deletion(prefix, body, managed, plan)
+        objection = _mass_deletion(prefix, body, managed, plan, is_edit=is_edit)
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
@@ -198,7 +198,9 @@ def _with_folder(
     return others if folder.is_done(folder.before) else [folder, *others]
 
 
-def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> KvError | None:
+def _mass_deletion(
+    prefix: bytes, body: Body, listing: Listing, plan: Plan, *, is_edit: bool
+) -> KvError | None:
     """Return the error for deleting most keys, as when a file is sent to the wrong prefix."""
     replaced = [
         change.key
@@ -216,8 +218,8 @@ def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> K
     # A secret that the file lacks is no evidence that the prefix is right.
     unnamed = [key for key in plan.kept_secrets if property_of(key[len(prefix) :]) not in kept]
     total = sum(map(len, stored.values())) - len(unnamed)
-    has_values = any(leaf.name or leaf.value for leaf in body.leaves)
-    if (has_values and total <= SMALL_DOCUMENT_MAX) or 2 * len(lost) <= total:
+    is_deliberate = is_edit or any(leaf.name or leaf.value for leaf in body.leaves)
+    if (is_deliberate and total <= SMALL_DOCUMENT_MAX) or 2 * len(lost) <= total:
         return None
     return conflict(
         ErrorKind.DELETES_MOST,
