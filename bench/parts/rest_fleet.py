@@ -208,6 +208,9 @@ def _started(urls: Sequence[str], workload: Workload, base_dir: Path) -> Iterato
                 stdout=subprocess.PIPE,
                 text=True,
                 env=environment,
+                # Linux shares CPU time by session, and each server has its own. With less than
+                # that share, a generator times out on responses that have already arrived.
+                start_new_session=True,
             )
             processes.append(stack.enter_context(process))
             stack.callback(process.kill)
