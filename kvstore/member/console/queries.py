@@ -17,6 +17,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import Record
 from kvstore.types.rows import Row
+from kvstore.waiting import wait_done
 
 PENDING_MAX: Final = 16
 """Maximum number of queries that are running or queued."""
@@ -80,7 +81,7 @@ class Queries:
         self._pending += 1
         task.add_done_callback(self._release)
         try:
-            await asyncio.wait([task])
+            await wait_done([task])
         finally:
             if task not in _DETACHED:
                 task.cancel()
