@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 from kvstore.gateway.config.route_parser import ANYONE, allow_text
 from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.entrances import Entrances
 from kvstore.gateway.reach.inheritance import whole_rules
 from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import common_requests
+from kvstore.gateway.reach.samples import Sample, common_requests
 from kvstore.gateway.routing.routes import GatewayRoute
 
 
@@ -29,22 +30,38 @@ def closed_routes(change: RouteChange) -> Iterator[str]:
 
 
 def closed_exceptions(change: RouteChange) -> Iterator[str]:
-    """Describe each new route without ``allow`` that closes requests which anyone could send."""
-    after = change.after
-    for name, route in change.new.items():
-        if route.has_allow or name in change.old or not any(whole_rules(after, route)):
+    """Describe each route without ``allow`` that would reject callers inside an open route."""
+    table = change.after.table
+    services = {it for route in change.new.values() for it in route.services}
+    for service in sorted(services & table.routes.closed.keys()):
+        routes = table.routes.by_service[service]
+        if not any(it.admits_anyone for it in routes):
             continue
-        for sample in common_requests(route.conditions, route.conditions, after.depth):
-            outer = after.table.enclosing(sample.host, sample.parts, sample.head)
-            if outer and outer.admits_anyone and outer.services & route.services:
-                old = change.before.access(sample)
-                if old and not old.rules and old.route == outer.name:
+        entrances = Entrances(table, service)
+        for route in (it for it in routes if not it.has_allow and not it.is_by_name):
+            for other in entrances.near(route.conditions):
+                samples = common_requests(route.conditions, other, change.after.depth)
+                if found := next((it for it in samples if _is_closed(change, route, it)), None):
                     yield (
-                        f"route {name} has no allow, so it rejects callers that route {outer.name} "
-                        f"admits; add 'allow: {ANYONE}' to keep its requests open, or the allow "
-                        "that they should need"
+                        f"route {route.name} has no allow, so it would reject callers of {found}, "
+                        f"although a route with 'allow: {ANYONE}' covers that; add "
+                        f"'allow: {ANYONE}' to route {route.name} to open its requests, or the "
+                        "allow that they should need"
                     )
                     break
+
+
+def _is_closed(change: RouteChange, route: GatewayRoute, sample: Sample) -> bool:
+    """Return whether a request gains a rule that its enclosing open route would replace."""
+    table = change.after.table
+    outer = table.enclosing(sample.host, sample.parts, sample.head)
+    if not (outer and outer.admits_anyone and outer.services & route.services):
+        return False
+    old, new = change.before.access(sample), change.after.access(sample)
+    if not (old and new and new.route == route.name):
+        return False
+    kept = table.access.inherited(outer, None, new.path, sample.method)
+    return any(old.exceeds(rules) for name, rules in new.rules if name not in kept)
 
 
 def routes_without_login(change: RouteChange) -> Iterator[str]:

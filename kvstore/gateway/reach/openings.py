@@ -16,22 +16,19 @@ from typing import Final, NamedTuple
 
 from kvstore.gateway.path_normalization import parts_of
 from kvstore.gateway.reach.change import RouteChange
+from kvstore.gateway.reach.entrances import Entrances
 from kvstore.gateway.reach.inheritance import InheritanceSearch
-from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.prober import Access, Prober
 from kvstore.gateway.reach.samples import (
     ANY,
-    Entrance,
     Sample,
     calls_by_name,
     common_requests,
     entrances_of,
 )
 from kvstore.gateway.routing.access import NOBODY, Scope, access_source
-from kvstore.gateway.routing.matchers import Conditions
 from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
 
 SAMPLES_MAX: Final = 100_000
 """The maximum number of requests to compare for one change."""
@@ -101,7 +98,7 @@ class _Search:
         self._depth = max(self._before.depth, self._after.depth)
         self._old_rules = InheritanceSearch(self._before.table)
         self._written = {(name, it.policy.rules) for name, it in change.new.items()}
-        self._entrances: dict[str, _Entrances] = {}
+        self._entrances: dict[str, Entrances] = {}
         self._methods: dict[str, list[bytes]] = {}
 
     def samples(self) -> Iterator[Sample | None]:
@@ -170,9 +167,9 @@ class _Search:
         if sample.method == ANY:
             yield from (sample._replace(method=method) for method in self._methods[service])
 
-    def _entrances_to(self, service: str) -> _Entrances:
+    def _entrances_to(self, service: str) -> Entrances:
         if service not in self._entrances:
-            self._entrances[service] = _Entrances(self._after.table, service)
+            self._entrances[service] = Entrances(self._after.table, service)
         return self._entrances[service]
 
     def openings(self, sample: Sample) -> Iterator[Opening]:
@@ -238,38 +235,3 @@ class _Search:
             ):
                 return True
         return False
-
-
-class _Entrances:
-    """The ways to one service, indexed by their requests and by their forwarded paths."""
-
-    def __init__(self, table: RoutingTable, service: str) -> None:
-        routes = table.routes.by_service.get(service, ())
-        entrances = calls_by_name(table.services, service) + [
-            entrance
-            for route in routes
-            if not route.is_by_name and service in route.used_services
-            for entrance in entrances_of(table.services, route)
-        ]
-        self._by_forwarded = PathIndex((each.forwarded, each) for each in entrances)
-        self._all: PathIndex[Conditions] = PathIndex()
-        self._by_host: dict[bytes, PathIndex[Conditions]] = {}
-        for conditions in dict.fromkeys(each.conditions for each in entrances):
-            self._all.add(conditions.path, conditions)
-            for host in (ANY,) if _is_broad(conditions) else conditions.hosts:
-                self._by_host.setdefault(host, PathIndex()).add(conditions.path, conditions)
-
-    def forwarding(self, scope: Scope) -> Iterator[Entrance]:
-        """Yield the entrances that can forward a path in a scope."""
-        return self._by_forwarded.overlapping(scope.folded().path)
-
-    def near(self, conditions: Conditions) -> Iterator[Conditions]:
-        """Yield the conditions that may have a request in common with these."""
-        hosts = (*conditions.hosts, ANY)
-        by_host = [self._by_host[host] for host in hosts if host in self._by_host]
-        for index in [self._all] if _is_broad(conditions) else by_host:
-            yield from index.overlapping(conditions.path)
-
-
-def _is_broad(conditions: Conditions) -> bool:
-    return not conditions.hosts or any(host.startswith(ANY) for host in conditions.hosts)

@@ -5,7 +5,7 @@ from itertools import islice
 from typing import Final
 
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch
+from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch, whole_rules
 from kvstore.gateway.reach.prober import Access
 from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
 from kvstore.gateway.routing.routes import GatewayRoute
@@ -25,6 +25,8 @@ def plan_lines(change: RouteChange) -> Iterator[str]:
         clauses = list(dict.fromkeys(_effects(change, old, new)))
         if new and new.is_public(suffix) and (published := sorted(new.used_services - public)):
             callers = "the consumers that it allows" if new.policy.rules else "any client"
+            if not new.has_allow and any(whole_rules(change.after, new)):
+                callers = "the consumers that pass its inherited rules"
             clauses += [
                 f"makes service {service} public: {callers} can reach it on --listen-public"
                 for service in published

@@ -128,11 +128,11 @@ class Prober:
         head = sample.head
         decision = self.table.decide(head, 0, is_public=True)
         # On a service's own host, a sample stands for a call to that service.
+        is_call = bool(self.table.called_host(sample.host))
         is_public = isinstance(decision, Decision) and not (
-            self.table.called_host(sample.host)
-            and self.match(sample) is not self.routes[decision.route]
+            is_call and self.match(sample) is not self.routes[decision.route]
         )
-        if not is_public:
+        if is_call or not is_public:
             decision = self.table.decide(head, 0)
         if not isinstance(decision, Decision):
             return None

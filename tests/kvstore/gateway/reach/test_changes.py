@@ -85,6 +85,7 @@ def test_change_that_admits_a_denied_caller_is_found(
         ("staff calls", "legacy"),
         ("staff calls legacy", "-legacy"),
         ("staff calls", "slow-calls"),
+        ("staff calls reports", "-reports"),
         ("staff", "login"),
         ("admin", "site"),
         ("admin", "prefix"),
@@ -159,6 +160,11 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
     ("stored", "edits", "is_found"),
     [
         ("partners open-admin", "export", True),
+        ("wildcard open-wildcard", "site", True),
+        ("partners open-admin legacy", "legacy=export", True),
+        ("partners staff export", "staff=open-site", True),
+        ("partners admin export", "admin=open-admin", True),
+        ("open-site export", "tenant", False),
         ("open-admin", "export", False),
         ("partners open-admin", "status", False),
         ("partners export", "open-admin", False),
@@ -166,7 +172,7 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
         ("staff any-calls", "export", False),
     ],
 )
-def test_new_route_that_closes_part_of_an_exception_is_found(
+def test_change_that_closes_part_of_an_exception_is_found(
     stored: str, edits: str, is_found: bool
 ) -> None:
     problems = list(closed_exceptions(change_of(stored, edits)))
@@ -178,6 +184,11 @@ def test_route_with_only_settings_is_added_and_deleted_without_any_effect(stored
     for change in change_of(stored, "export"), change_of(f"{stored} export", "-export"):
         assert opened(change) == ""
         assert [*closed_routes(change), *closed_exceptions(change), *plan_lines(change)] == []
+
+
+def test_plan_does_not_call_a_route_open_that_inherits_a_rule() -> None:
+    plan = "\n".join(plan_lines(change_of("calls", "reports")))
+    assert "public: the consumers that pass its inherited rules can reach it" in plan
 
 
 def test_route_inherits_only_the_audience_of_its_host() -> None:
