@@ -191,12 +191,14 @@ def test_whole_layer_can_be_deleted(site):
     assert not list(site.db.items("shop/"))
 
 
-def test_put_over_an_untyped_key_is_not_checked(site):
-    serve(site)
-    site.client.delete(b"shop/port")
-    site.client.put(b"shop/port", b"80")
-    site.rest("PUT", "/v1/kv/shop/port", "many")
-    assert site.db.get("shop/port").text == "many"
+def test_put_over_an_untyped_key_is_checked_only_in_an_overriding_layer(site):
+    site.db.txn(then=[op.put("base/port", "80"), op.put("shop/port", "81")])
+    schema = json.dumps({"properties": {"port": {"type": "integer"}}})
+    site.client.policy_set(t.Policy(b"base/", schema=schema))
+    site.rest("GET", READ)
+    assert not site.server.service.types.is_checked(b"base/port", b"many")
+    with pytest.raises(RejectedError, match=NAMED):
+        site.rest("PUT", "/v1/kv/shop/port", "many")
 
 
 def test_command_in_the_error_forgets_the_reader_until_it_reads_again(site):

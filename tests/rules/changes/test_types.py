@@ -81,7 +81,46 @@ TYPE = Rule(
 )
 
 
-@rows(TYPE)
+LAYERS = "/v1/config?prefix=shop/&prefix=prod/&format=json"
+
+
+def with_overrides(site: Site) -> None:
+    """Create overrides with puts, which record no type."""
+    site.db.apply("shop/", SHOP | {"ids": [1]})
+    site.db.put("prod/", "")
+    site.rest("GET", LAYERS)
+    for name, text in ("debug", "true"), ("port", "81"), ("ids", "[2]"), ("name", "7"):
+        site.rest("PUT", f"/v1/kv/prod/{name}", text)
+
+
+def overridden(name: str, key: str, text: str, expected: object, force: str = "") -> Done:
+    def check(site: Site, _: object) -> None:
+        assert json.dumps(site.rest("GET", LAYERS)[key]) == json.dumps(expected)
+
+    return Done(name, (f"prod/{key}", text, force), {f"prod/{key}": text}, check)
+
+
+OVERRIDE = Rule(
+    name="update of an override that a put created",
+    prepare=with_overrides,
+    ways={
+        **{way: TYPE.ways[way] for way in ("rest", "rest: txn", "cli", "python", "console")},
+        "rest: condition": lambda site, it: site.rest(
+            "PUT", f"/v1/kv/{it[0]}?{it[2]}", it[1], If_Match="*"
+        ),
+    },
+    outcomes=[
+        Rejected("off over a Boolean", ("prod/debug", "off", ""), "not true or false, unlike shop"),
+        Rejected("text over a number", ("prod/port", "many", ""), "not a number, unlike shop"),
+        Rejected("text over a list", ("prod/ids", "all", ""), "not a list or an object, unlike"),
+        overridden("fitting", "debug", "false", expected=False),
+        overridden("over a string", "name", "cart", "cart"),
+        overridden("forced", "debug", "off", "off", "force"),
+    ],
+)
+
+
+@rows(TYPE, OVERRIDE)
 def test_rule(row, site):
     row.check(site)
 

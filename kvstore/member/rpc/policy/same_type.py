@@ -25,6 +25,8 @@ _is_plain: Final = re.compile(rb"[^\x00-\x1f\x7f-\xff'\\]{1,256}").fullmatch
 """Matches short ASCII text that a variable can hold in single quotes."""
 _is_word: Final = re.compile(rb"\w[^ \[{]*(?<!:)").fullmatch
 """Matches text that cannot be read as a list or an object, whatever type its key inherits."""
+_may_be_container: Final = re.compile(rb"\A\s*[\[{]|[-:](?:\s|\Z)").search
+"""Matches text that may be a list or an object, in JSON or YAML."""
 
 
 def keeps_type(store: Store, key: bytes, value: bytes, hint: str | None) -> bool:
@@ -37,9 +39,21 @@ def keeps_type(store: Store, key: bytes, value: bytes, hint: str | None) -> bool
         if not is_text or key.decode(errors="replace").lower().endswith(EXTENSIONS):
             return False
     return hint in (None, current_hint(store, key)) and all(
-        _is_plain(each) and not (is_unquoted(kind, each) or type_warning(kind, each))
-        for each in (record.value, value)
+        _is_plain(each) and _fits(kind, each) for each in (record.value, value)
     )
+
+
+def may_lose_type(stored: bytes, value: bytes) -> bool:
+    """Check whether an override's stored value may fit an inherited type that a new one lacks."""
+    if stored == value:
+        return False
+    if _may_be_container(stored):
+        return True
+    return any(_fits(kind, stored) and not _fits(kind, value) for kind in ("boolean", "number"))
+
+
+def _fits(kind: str, value: bytes) -> bool:
+    return not (is_unquoted(kind, value) or type_warning(kind, value))
 
 
 def is_indifferent(backend: Backend, reader: t.ConfigReader, keys: Collection[bytes]) -> bool:

@@ -18,6 +18,7 @@ from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.policy.same_type import may_lose_type
 from kvstore.member.rpc.policy.stored_files import PARTS_MAX, StoredFiles
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
@@ -71,7 +72,8 @@ class TypeCheck:
         """Return whether REST and Python put a value, or delete for None, through the engine.
 
         They do for a gateway document, a whole file, a key that has or gets a hint, a new override,
-        a layer's new key above or below another, and a layer's last property. This is a hot path.
+        an override that may lose its type, a layer's new key above or below another, and a layer's
+        last property. This is a hot path.
         """
         store = self._applier.machine.store
         if key[:8] == b"gateway/" or key[-1:] == b"/":
@@ -82,10 +84,15 @@ class TypeCheck:
             return bool(self._layers.read.lengths) and self.empties_layer((key,))
         if value in BOOLEANS and self.boolean_hint(key, lambda _: True):
             return True
-        read = self._layers.read
-        if not read.lengths or store.get(key) is not None or not (layers := read.around(key)):
+        read, overriding = self._layers.read, self._layers.overriding
+        if not read.lengths:
             return False
-        return bool(self._layers.overriding.around(key)) or self._is_nested(key, layers[0])
+        if (record := store.get(key)) is not None:
+            is_override = bool(overriding.lengths and overriding.around(key))
+            return is_override and may_lose_type(record.value, value)
+        if not (layers := read.around(key)):
+            return False
+        return bool(overriding.around(key)) or self._is_nested(key, layers[0])
 
     def _is_nested(self, key: bytes, layer: bytes) -> bool:
         """Return whether a layer has a key above or below another, as ``a`` is above ``a/b``."""

@@ -11,9 +11,11 @@ from tests.support.restarts import restart
 from tests.support.scenario import scenario
 
 LAYERS = (b"base/", b"prod/")
-CHECKED = {(b"prod/new", b"x"), (b"prod/a", None)}
+CHECKED = {(b"prod/new", b"x"), (b"prod/a", b"x"), (b"prod/a", None)}
 PLAIN = {
-    (b"prod/a", b"x"),
+    (b"prod/a", b"2"),
+    (b"base/a", b"x"),
+    (b"other/a", b"x"),
     (b"base/new", b"x"),
     (b"base/a", None),
     (b"prod/missing", None),

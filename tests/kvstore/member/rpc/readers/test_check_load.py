@@ -51,6 +51,20 @@ async def test_burst_that_keeps_types_builds_nothing_and_is_still_checked(cluste
     assert {each.status for each in await asyncio.gather(*puts)} == {409}
 
 
+@scenario(size=1)
+async def test_fitting_update_of_an_untyped_override_builds_nothing(cluster: Cluster) -> None:
+    client = await shop(cluster, "json")
+    updates = [("port", b"81", b"8.5\n"), ("debug", b"true", b"false"), ("name", b"a b", b"c")]
+    for key, value, _ in updates:
+        assert (await client("PUT", f"/v1/kv/prod/{key}", value)).status == 201
+    assert await read(await cluster.wait_leader(), f"{SHOP}&prefix=prod/&format=json") == 200
+    with spy(Documents, "build") as build, spy(PutCheck, "_check") as check:
+        for key, _, value in updates:
+            assert (await client("PUT", f"/v1/kv/prod/{key}", value)).status == 200
+    assert (build.call_count, check.call_count) == (0, 0)
+    assert (await client("PUT", "/v1/kv/prod/port", b"many")).status == 409
+
+
 @pytest.mark.parametrize(
     ("format_name", "key", "value"),
     [
