@@ -16,7 +16,7 @@ from bench.parts import Options, say
 from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, busy_cores
 from bench.systems import System, free_first_port, ours, write_certificates
 
-SIZES: Final = (5_000, 4_000, 3_000)
+SIZES: Final = (4_000, 3_000, 2_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
