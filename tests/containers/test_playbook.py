@@ -232,7 +232,9 @@ class TestInstallation:
         before = operator.state()
         output = operator.play()
         assert changes(output) == 0
-        assert re.search(r"List the items that the upgrade affects\] \**\nskipping", output)
+        assert re.search(
+            r"List the items that the upgrade or rollback affects\] \**\nskipping", output
+        )
         assert operator.state() == before
 
 

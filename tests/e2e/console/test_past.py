@@ -209,7 +209,8 @@ def test_retained_history_is_listed_and_restored_after_compaction(
         expect(page.get_by_text("before it was set are missing").first).to_be_visible()
         secret = plan(page).filter(has_text="past/secret/token")
         secret.get_by_role("button", name="Diff").click()
-        expect(secret.get_by_role("img", name="Secret value")).to_be_visible()
+        # The summary of the later change has a mask too.
+        expect(secret.get_by_role("img", name="Secret value")).to_have_count(2)
         page.get_by_text("All keys at this revision").click()
         expect(page.get_by_role("list", name="All keys").get_by_role("listitem")).to_have_count(3)
         assert "sesame" not in page.content()
