@@ -132,7 +132,7 @@ def test_split_change_is_finished_after_the_browser_leaves(site):
         wait_for("the last key is written", lambda: site.db.get("mail/2") is not None, 10)
 
 
-def test_split_change_that_fails_says_how_much_was_written(site):
+def test_split_change_that_fails_reports_how_much_was_written(site):
     failure = ErrorKind.PERMISSION_DENIED.error()
     with (
         on_second_transaction(site, lambda _, reply: reply(failure)),

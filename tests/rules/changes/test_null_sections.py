@@ -105,7 +105,7 @@ def test_null_in_a_middle_layer_is_rejected(site):
         apply(site, COMMENTED)
 
 
-def test_null_passes_over_a_scalar_that_already_hides_the_mapping(site):
+def test_null_may_replace_a_scalar_that_already_hides_the_mapping(site):
     site.db.apply("base/", BASE)
     site.db.apply("region/", {"db": "none"})
     site.db.apply("prod/", {"port": 81})
