@@ -154,19 +154,20 @@ def render(
     may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
     record = _record(destination, prefixes, once=once, has_services=bool(services))
+    # Signals are handled only in waits, so they cannot separate a replacement from its reload.
+    process = ChildProcess(owns_descendants=False)
     with (
         instance_name(instance, no_report=no_report or once) as name,
         open_feed(
             client,
             prefixes + services,
             name,
+            process,
             wait_seconds,
             service=service,
             is_optional=may_retry,
             format_name=format_name or "",
         ) as feed,
-        # Signals are handled only in waits, so they cannot separate a replacement from its reload.
-        ChildProcess(owns_descendants=False) as process,
     ):
         renderer = Renderer(
             dest, feed, len(prefixes), output.instances_of, write, process.sleep, record

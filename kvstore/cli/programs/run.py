@@ -244,6 +244,9 @@ def run(
     registrar = _registrar(client, service, instance, settings)
     readiness = _readiness(ready, registrar, is_required=listen_probes is not None)
     turns = _turns(options, max_down, readiness, registrar)
+    child = ChildProcess(
+        stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
+    )
     with (
         # Probes get a response even while the feed waits for the cluster.
         _probes(listen_probes) as probes,
@@ -252,14 +255,12 @@ def run(
             client,
             prefixes,
             name,
+            child,
             cache=cache,
             turns=turns,
             format_name=FILES_FORMAT if directory else format_name or "",
             with_rules=files is not None,
         ) as feed,
-        ChildProcess(
-            stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
-        ) as child,
         _claimed(files, prefixes, feed, child) as access,
         _start_file(cache, options) as start_file,
     ):

@@ -153,7 +153,12 @@ class BaseConfigFeed:
             self._sender.describe(service, self._applied.redact(text) if self._applied else text)
 
     async def open(self, *, is_optional: bool = False) -> None:
-        """Read the first view, and start following the cluster and reporting.
+        """Call ``read_first``, and then ``follow``."""
+        await self.read_first(is_optional=is_optional)
+        self.follow()
+
+    async def read_first(self, *, is_optional: bool = False) -> None:
+        """Read the first view. This stores no report yet.
 
         If the cluster is unavailable and there are cached values, they are the first view, and
         ``error`` is set. The cluster's view follows them even if its values are the same.
@@ -182,7 +187,12 @@ class BaseConfigFeed:
                 self._latest = cached.view
             # The first reader may still be blocked.
             reader = self._new_reader()
-        self._start(reader)
+        self._reader = reader
+
+    def follow(self) -> None:
+        """Start following the cluster and reporting, after ``read_first``."""
+        assert self._reader is not None, "the feed has not been read"
+        self._start(self._reader)
         self._transport.fork_handlers[self._after_fork] = None
 
     def fall_back(self, rejected: ConfigView) -> ConfigView | None:

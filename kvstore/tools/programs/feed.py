@@ -13,6 +13,7 @@ from kvstore.client.settings.layers import describe_violations, is_folder_marker
 from kvstore.tools.common.following import client_log_on_stderr
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.errors import ArgumentError, ToolError
+from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.util.quoting import escape_bytes
 
 START_SECONDS: Final = 60.0
@@ -74,6 +75,7 @@ def open_feed(
     client: Client,
     prefixes: Sequence[bytes],
     instance: str | None,
+    process: ChildProcess,
     wait_seconds: float = START_SECONDS,
     *,
     cache: str | None = None,
@@ -84,6 +86,9 @@ def open_feed(
     with_rules: bool = False,
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
+
+    This enters ``process`` between the first read and the first report. A signal thus ends the wait
+    for the cluster immediately, and never leaves a report behind, which would count as a crash.
 
     Raises:
         ArgumentError: A prefix or the instance name is invalid.
@@ -108,10 +113,14 @@ def open_feed(
     feed = Feed(source, turns)
     with client_log_on_stderr(_LogHandler()):
         with_retries(
-            lambda: run(source.open(is_optional=is_optional)), on_wait=log, seconds=wait_seconds
+            lambda: run(source.read_first(is_optional=is_optional)),
+            on_wait=log,
+            seconds=wait_seconds,
         )
         try:
-            yield feed
+            with process:
+                source.follow()
+                yield feed
         except Rejected as error:
             message = error.message
             for view in filter(None, (feed.first_view, feed.last_view)):

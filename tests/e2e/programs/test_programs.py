@@ -51,6 +51,23 @@ def stop(*_):
 signal.signal(signal.SIGTERM, stop)
 http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
+SIGNAL_AT_FIRST_REPORT = """
+import os, signal, sys, threading
+from kvstore.cli.main import main
+from kvstore.client.recipes.config_reporter import ReportSender
+begin, send, sent = ReportSender.__init__, ReportSender._send, threading.Event()
+async def send_and_tell(self):
+    seconds = await send(self)
+    sent.set()
+    return seconds
+def begin_and_signal(*arguments):
+    begin(*arguments)
+    sent.wait()
+    print("reported", flush=True)
+    os.kill(os.getpid(), signal.SIGTERM)
+ReportSender.__init__, ReportSender._send = begin_and_signal, send_and_tell
+sys.exit(main())
+"""
 UNSHARE = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
 
 
@@ -340,3 +357,23 @@ def test_settings_follow_the_cluster_in_a_forked_child(
         assert program.wait_end() == 0
     finally:
         program.discard()
+
+
+@pytest.mark.parametrize(
+    ("command", "code"), [("run -- sleep 600", 143), ("render --format=json out.json", 0)]
+)
+def test_sigterm_right_after_the_first_report_removes_it(
+    cluster: Cluster, db: Store, tmp_path: Path, command: str, code: int
+) -> None:
+    db.put("app/mode", "a")
+    name, *arguments = command.split()
+    options = [f"--endpoints={cluster.urls[0]}", name, "--prefix=app/", *arguments]
+    result = subprocess.run(
+        [sys.executable, "-c", SIGNAL_AT_FIRST_REPORT, *options],
+        cwd=tmp_path,
+        capture_output=True,
+        timeout=WAIT_SECONDS,
+    )
+    assert (result.returncode, result.stdout) == (code, b"reported\n"), result.stderr
+    with cluster.client() as client:
+        assert client.call(t.calls.ROLLOUT_STATUS, t.RolloutStatusRequest(b"app/")).instances == []

@@ -12,6 +12,7 @@ from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import document_checks
 from kvstore.tools.doctor.document_checks import check_documents
+from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.environment import flat_keys
 from kvstore.tools.programs.feed import open_feed
 from tests.e2e.processes import wait_for
@@ -49,6 +50,11 @@ def test_readers_are_listed(add_reader, run):
     assert (listing["readers"][0]["prefixes"], listing["instances"]) == (["base/", "shop/"], [])
 
 
+def running_instance(db, prefixes, format_name):
+    process = ChildProcess(owns_descendants=False)
+    return open_feed(Client.of(db.transport), prefixes, "one", process, format_name=format_name)
+
+
 def test_running_instances_and_clients_are_in_one_list(add_reader, db, kvstore_server, run):
     def rows():
         lines = run("readers", "shop/")[1].decode().splitlines()
@@ -58,7 +64,7 @@ def test_running_instances_and_clients_are_in_one_list(add_reader, db, kvstore_s
         return [[each.strip() for each in row[2:]] for row in cells[1:]]
 
     db.put("shop/host", "a")
-    with open_feed(Client.of(db.transport), [b"shop/"], "one", format_name="yaml"):
+    with running_instance(db, [b"shop/"], "yaml"):
         wait_for("the report", lambda: b"one" in run("readers")[1], 60)
         assert rows() == [["shop/", "yaml", "running", "starting", "one"]]
         add_reader("json", "base/", "shop/")
@@ -114,7 +120,7 @@ def test_put_warns_about_an_override_in_typed_settings(db, run):
 def test_put_is_checked_in_the_format_of_run_and_render(db, run, format_name):
     db.put("base/host", "a")
     db.put("prod/host", "b")
-    with open_feed(Client.of(db.transport), [b"base/", b"prod/"], "one", format_name=format_name):
+    with running_instance(db, [b"base/", b"prod/"], format_name):
         wait_for("the report", lambda: b"one" in run("readers")[1], 60)
         assert "overridden by prod/host" in run("put", "base/host", "c")[2]
         assert ("reading it fails" in run("put", "prod/path", "/")[2]) == (format_name == "env")
