@@ -24,7 +24,7 @@ PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul",
     "rest_fleet": "shared changes and a rolling restart under 10,000 REST clients",
-    "run_fleet": "a shared change and a rolling restart under 4,000 instances of kvstore run",
+    "run_fleet": "a shared change and a rolling restart under 3,000 instances of kvstore run",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
     "history": "memory of three nodes, empty and after the same 100,000 puts",
     "failover": "time from killing the leader to the next write",

@@ -196,8 +196,8 @@ def _started(urls: Sequence[str], workload: Workload, base_dir: Path) -> Iterato
         # A multiple of the renewal interval spreads the renewals evenly.
         f"-ramp={workload.ttl_seconds}s",
     ]
-    # Leave the servers as much CPU time as possible.
-    environment = os.environ | {"GOGC": "200", "GOMAXPROCS": "1"}
+    # Leave the servers as much CPU time as possible. A collection delays all clients together.
+    environment = os.environ | {"GOGC": "off", "GOMEMLIMIT": "4GiB", "GOMAXPROCS": "1"}
     with contextlib.ExitStack() as stack:
         processes = []
         for first in range(0, workload.clients, CLIENTS_PER_PROCESS):

@@ -16,7 +16,7 @@ from bench.parts import Options, say
 from bench.parts.rest_fleet import CLIENTS_PER_SERVICE, Fleet, add_services, busy_cores
 from bench.systems import System, free_first_port, ours, write_certificates
 
-SIZES: Final = (4_000, 3_000, 2_000)
+SIZES: Final = (3_000, 2_000, 1_000)
 SIZE_QUICK: Final = 30
 TTL_SECONDS: Final = 10
 MESSAGES_GOAL: Final = 30
@@ -111,7 +111,10 @@ def _started(system: System, instances: int, base_dir: Path) -> Iterator[Fleet]:
         *(f"--ttl={TTL_SECONDS}", f"--ca={system.ca_file}", f"--tokens={base_dir}/tokens"),
     ]
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
+    # Linux shares CPU time by session, and each member has its own.
+    with subprocess.Popen(
+        command, stdin=pipe, stdout=pipe, text=True, start_new_session=True
+    ) as process:
         try:
             yield Fleet([process], instances)
         finally:

@@ -52,6 +52,8 @@ func (c *client) clientv3(dialer *net.Dialer, config *tls.Config) {
 		}))
 	}
 	load(steps...)
+	// These calls cost more than the steady state, so few clients make them together.
+	starting <- true
 	for _, prefix := range c.prefixes() {
 		go c.follow(etcd.Watch(context.Background(), prefix, clientv3.WithPrefix()))
 	}
@@ -64,6 +66,7 @@ func (c *client) clientv3(dialer *net.Dialer, config *tls.Config) {
 		}
 		return err
 	}))
+	<-starting
 	add("registered")
 	renewals, err := etcd.KeepAlive(context.Background(), lease)
 	if err != nil {
