@@ -33,22 +33,28 @@ def closed_exceptions(change: RouteChange) -> Iterator[str]:
     """Describe each route without ``allow`` that would reject callers inside an open route."""
     table = change.after.table
     services = {it for route in change.new.values() for it in route.services}
+    closed: dict[str, Sample] = {}
     for service in sorted(services & table.routes.closed.keys()):
         routes = table.routes.by_service[service]
         if not any(it.admits_anyone for it in routes):
             continue
-        entrances = Entrances(table, service)
+        entrances = Entrances(table, service, only_open=True)
+        methods = table.access.of_service(service).methods()
         for route in (it for it in routes if not it.has_allow and not it.is_by_name):
-            for other in entrances.near(route.conditions):
-                samples = common_requests(route.conditions, other, change.after.depth)
-                if found := next((it for it in samples if _is_closed(change, route, it)), None):
-                    yield (
-                        f"route {route.name} has no allow, so it would reject callers of {found}, "
-                        f"although a route with 'allow: {ANYONE}' covers that; add "
-                        f"'allow: {ANYONE}' to route {route.name} to open its requests, or the "
-                        "allow that they should need"
-                    )
-                    break
+            samples = (
+                variant
+                for other in entrances.near(route.conditions)
+                for sample in common_requests(route.conditions, other, change.after.depth)
+                for variant in sample.with_methods(methods)
+            )
+            if found := next((it for it in samples if _is_closed(change, route, it)), None):
+                closed.setdefault(route.name, found)
+    for name, sample in closed.items():
+        yield (
+            f"route {name} has no allow, so it would reject callers of {sample}, although a route "
+            f"with 'allow: {ANYONE}' covers that; add 'allow: {ANYONE}' to route {name} to open "
+            "its requests, or the allow that they should need"
+        )
 
 
 def _is_closed(change: RouteChange, route: GatewayRoute, sample: Sample) -> bool:

@@ -10,14 +10,21 @@ from kvstore.gateway.routing.table import RoutingTable
 
 
 class Entrances:
-    """The ways to one service, indexed by their requests and by their forwarded paths."""
+    """The ways to one service, indexed by their requests and by their forwarded paths.
 
-    def __init__(self, table: RoutingTable, service: str) -> None:
+    Args:
+        table: The routes.
+        service: The service's name.
+        only_open: Omit the routes without ``allow: anyone``.
+    """
+
+    def __init__(self, table: RoutingTable, service: str, *, only_open: bool = False) -> None:
         routes = table.routes.by_service.get(service, ())
         entrances = calls_by_name(table.services, service) + [
             entrance
             for route in routes
             if not route.is_by_name and service in route.used_services
+            if route.admits_anyone or not only_open
             for entrance in entrances_of(table.services, route)
         ]
         self._by_forwarded = PathIndex((each.forwarded, each) for each in entrances)

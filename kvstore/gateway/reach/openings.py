@@ -20,7 +20,6 @@ from kvstore.gateway.reach.entrances import Entrances
 from kvstore.gateway.reach.inheritance import InheritanceSearch
 from kvstore.gateway.reach.prober import Access, Prober
 from kvstore.gateway.reach.samples import (
-    ANY,
     Sample,
     calls_by_name,
     common_requests,
@@ -152,20 +151,16 @@ class _Search:
                     for other in self._entrances_to(service).near(entrance.conditions):
                         yield None
                         for sample in common_requests(entrance.conditions, other, self._depth):
-                            yield from self._with_methods(sample, service)
+                            yield from sample.with_methods(self._methods_of(service))
                 if new and not keeps_handlers:
                     for rule in self._old_rules.overlapping(service, Scope.of(old)):
                         yield None
                         yield from entrance.requests_in(rule.scope, self._depth)
 
-    def _with_methods(self, sample: Sample, service: str) -> Iterator[Sample]:
-        """Yield a sample, and one for each method that has its own rules."""
+    def _methods_of(self, service: str) -> list[bytes]:
         if service not in self._methods:
-            rules = self._before.table.access.of_service(service)
-            self._methods[service] = sorted({it for rule in rules for it in rule.scope.methods})
-        yield sample
-        if sample.method == ANY:
-            yield from (sample._replace(method=method) for method in self._methods[service])
+            self._methods[service] = self._before.table.access.of_service(service).methods()
+        return self._methods[service]
 
     def _entrances_to(self, service: str) -> Entrances:
         if service not in self._entrances:

@@ -37,6 +37,12 @@ class Sample(NamedTuple):
         """The request as a gateway receives it."""
         return RequestHead(self.method, _path(self.parts), ((b"host", self.host), *self.headers))
 
+    def with_methods(self, methods: Sequence[bytes]) -> Iterator[Sample]:
+        """Yield this sample and, unless it has a method, one for each of these."""
+        yield self
+        if self.method == ANY:
+            yield from (self._replace(method=method) for method in methods)
+
     def __str__(self) -> str:
         method = "" if self.method == ANY else f"{shown(self.method)} "
         host = b"" if self.host == ANY else self.host

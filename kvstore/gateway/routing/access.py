@@ -132,6 +132,10 @@ class ServiceRules:
     def __len__(self) -> int:
         return len(self._by_scope)
 
+    def methods(self) -> list[bytes]:
+        """Return the methods that have their own rules, sorted."""
+        return sorted({it for rule in self for it in rule.scope.methods})
+
     def add(self, route: str, allow: Rules, scope: Scope, *, is_replaceable: bool = True) -> None:
         """Add a route's ``allow``."""
         rule = self._by_scope.get((scope, is_replaceable))

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.reach import openings, prober
+from kvstore.gateway.reach import closings, openings, prober
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, routes_without_login
 from kvstore.gateway.reach.inheritance import Inheritance, inherited_rules
@@ -164,6 +164,7 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
         ("partners open-admin legacy", "legacy=export", True),
         ("partners staff export", "staff=open-site", True),
         ("partners admin export", "admin=open-admin", True),
+        ("deletes open-admin", "export", True),
         ("open-site export", "tenant", False),
         ("open-admin", "export", False),
         ("partners open-admin", "status", False),
@@ -276,6 +277,17 @@ def test_work_for_one_route_is_linear_in_the_rules(monkeypatch: pytest.MonkeyPat
     message = opened(change_of(table_of(**routes), "-a0"))
     assert "as well as 29 other rules can then reach it" in message
     assert compare.call_count <= count
+
+
+def test_work_for_an_exception_is_linear_in_the_routes(monkeypatch: pytest.MonkeyPatch) -> None:
+    count = 40
+    tenant = "{service: web, host: b.test, path: /admin/*, headers: {x-tenant: t%d}}"
+    routes = {f"t{it}": tenant % it for it in range(count)}
+    routes |= {it: f"{{{ROUTES[it]}}}" for it in ("admin", "public")}
+    compare = mock.Mock(wraps=closings.common_requests)
+    monkeypatch.setattr(closings, "common_requests", compare)
+    assert list(closed_exceptions(change_of(table_of(**routes), "status"))) == []
+    assert 0 < compare.call_count <= 3 * count
 
 
 def test_new_setting_has_no_effect_on_access() -> None:
