@@ -32,7 +32,7 @@ INTRODUCTION: Final = """\
 # Benchmark results
 
 `make bench` compares kvstore with etcd and other systems, and generates this page from the files
-in `bench/results/`. It takes about 20 minutes. To rerun one part, use `make bench PARTS=rest`;
+in `bench/results/`. It takes about 35 minutes. To rerun one part, use `make bench PARTS=rest`;
 `ARGS=--list` lists them. A run replaces all results of other releases and machines.
 """
 METHOD: Final = """\

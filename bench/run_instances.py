@@ -167,7 +167,8 @@ async def _measure_lag() -> None:
 
 def _on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Ignore uvloop's report of each abandoned handshake. The real command does not use uvloop."""
-    if context["message"] != "Fatal error on SSL protocol":
+    is_reset = isinstance(context.get("exception"), ConnectionResetError)
+    if not is_reset and context["message"] != "Fatal error on SSL protocol":
         loop.default_exception_handler(context)
 
 

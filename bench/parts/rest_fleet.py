@@ -40,7 +40,9 @@ without a failed request. Three servers share the cores with the clients.
 
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
-- `clientv3` has two watches and a lease, and gets only the changed key."""
+- `clientv3` has two watches and a lease, and gets only the changed key.
+
+If a fleet loses registrations in a rolling restart, a smaller one follows. Each row is one run."""
 
 
 class Workload(NamedTuple):
@@ -60,6 +62,8 @@ WORKLOADS: Final = (
 )
 SMALLER: Final = Workload("kvstore", "report", 9_500)
 """Runs only if requests of the last fleet failed."""
+RESTARTED_SIZES: Final = (5_000, 3_000)
+"""These follow until a fleet keeps its registrations through a rolling restart."""
 
 
 class Run(NamedTuple):
@@ -128,8 +132,13 @@ def measure(options: Options, base_dir: Path) -> Section:
     go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
     quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
     runs = [run(base_dir, workload) for workload in ([quick] if options.quick else WORKLOADS)]
-    if runs[-1].failures and not options.quick:
+    restarted = runs[-1]
+    if restarted.failures and not options.quick:
         runs.append(run(base_dir, SMALLER))
+    for clients in () if options.quick else RESTARTED_SIZES:
+        if restarted.expired:
+            restarted = run(base_dir, restarted.workload._replace(clients=clients))
+            runs.append(restarted)
     versions = [each.version for each in runs]
     return section("rest_fleet", "A REST fleet", TEXT, versions, [table(runs)], goals(runs))
 
