@@ -15,6 +15,7 @@ from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, rou
 from kvstore.gateway.reach.inheritance import Inheritance, inherited_rules
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
+from kvstore.gateway.reach.samples import common_requests
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
@@ -284,7 +285,7 @@ def test_work_for_an_exception_is_linear_in_the_routes(monkeypatch: pytest.Monke
     tenant = "{service: web, host: b.test, path: /admin/*, headers: {x-tenant: t%d}}"
     routes = {f"t{it}": tenant % it for it in range(count)}
     routes |= {it: f"{{{ROUTES[it]}}}" for it in ("admin", "public")}
-    compare = mock.Mock(wraps=closings.common_requests)
+    compare = mock.Mock(wraps=common_requests)
     monkeypatch.setattr(closings, "common_requests", compare)
     assert list(closed_exceptions(change_of(table_of(**routes), "status"))) == []
     assert 0 < compare.call_count <= 3 * count
