@@ -4,6 +4,7 @@ import fcntl
 import hashlib
 import io
 import os
+import signal
 import ssl
 import subprocess
 import tarfile
@@ -99,7 +100,10 @@ def locked(name: str) -> Iterator[int]:
     """Take turns with other test files and clones for a part of the storage. Yield the lock."""
     STORAGE.mkdir(parents=True, exist_ok=True)
     with (STORAGE / f"{name}.lock").open("w") as lock:
+        # Pause the test's timeout, because another file's turn can last longer than that.
+        timer = signal.setitimer(signal.ITIMER_REAL, 0)
         fcntl.flock(lock, fcntl.LOCK_EX)
+        signal.setitimer(signal.ITIMER_REAL, *timer)
         yield lock.fileno()
 
 
