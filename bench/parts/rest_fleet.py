@@ -42,7 +42,8 @@ without a failed request. Three servers share the cores with the clients.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
 - `clientv3` has two watches and a lease, and gets only the changed key.
 
-If a fleet loses registrations in a rolling restart, a smaller one follows. Each row is one run."""
+If a fleet loses registrations in a rolling restart, a smaller one follows. Each row is one run.
+A generator collects garbage only at 4 GiB, because that would delay all of its clients together."""
 
 
 class Workload(NamedTuple):
@@ -205,7 +206,7 @@ def _started(urls: Sequence[str], workload: Workload, base_dir: Path) -> Iterato
         # A multiple of the renewal interval spreads the renewals evenly.
         f"-ramp={workload.ttl_seconds}s",
     ]
-    # Leave the servers as much CPU time as possible. A collection delays all clients together.
+    # Leave the servers as much CPU time as possible.
     environment = os.environ | {"GOGC": "off", "GOMEMLIMIT": "4GiB", "GOMAXPROCS": "1"}
     with contextlib.ExitStack() as stack:
         processes = []
