@@ -1,9 +1,12 @@
 """The measurement of memory, and the goals of the failover and fleet benchmarks."""
 
+from pathlib import Path
+from unittest import mock
+
 import pytest
 
 from bench import processes
-from bench.parts import failover, rest_fleet
+from bench.parts import Options, failover, rest_fleet
 from bench.parts.failover import Failover
 from bench.processes import Memory
 
@@ -48,3 +51,19 @@ def test_fleet_goal_is_the_largest_reporting_fleet_without_a_failure(
     ]
     goal = rest_fleet.goals(runs)[0]
     assert (goal.result, goal.met) == (result, is_met)
+
+
+@pytest.mark.parametrize(
+    ("capacity", "sizes"),
+    [(10_000, [10_000]), (5_000, [10_000, 5_000]), (0, [10_000, 5_000, 3_000])],
+)
+def test_smaller_fleets_follow_until_one_survives_the_restart(
+    tmp_path: Path, capacity: int, sizes: list[int]
+) -> None:
+    def run(_: Path, workload: rest_fleet.Workload) -> rest_fleet.Run:
+        return rest_fleet.Run(workload, "", 0, 0, 1, 0, 0, max(workload.clients - capacity, 0), 0)
+
+    with mock.patch("bench.go.build"), mock.patch.object(rest_fleet, "run", wraps=run) as runs:
+        rest_fleet.measure(Options(rounds=1, seconds=1, quick=False), tmp_path)
+    workloads = [call.args[1] for call in runs.call_args_list]
+    assert [each.clients for each in workloads if each.restarts] == sizes
