@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from kvstore.gateway.errors import date_line
 from kvstore.gateway.telemetry.metrics import Counts, increase, text, total
+from kvstore.routes.errors import date_line
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.status import status_line
 

@@ -19,8 +19,6 @@ from kvstore.gateway.discovery.instances import (
     ServiceInstance,
     sticky_distance,
 )
-from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
@@ -31,6 +29,8 @@ from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable, inherited_by
+from kvstore.routes.errors import GatewayError
+from kvstore.routes.path_normalization import PathError, parts_of, split_target
 from kvstore.shared.http.request_head import RequestHead
 
 LINES_MAX: Final = 20

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import quote
 
 from kvstore.errors import Code
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 
 CANCELLED: Final = 1
 

@@ -35,8 +35,8 @@ from kvstore.gateway.auth.passwords import (
     PasswordCache,
     PasswordCheck,
 )
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.sections import lenient_text
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet

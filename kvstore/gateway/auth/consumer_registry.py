@@ -18,7 +18,7 @@ from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, Pendin
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
 from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.auth.passwords import PasswordCache, PasswordCheck
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import Fetch, IssuerKeys

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 from urllib.parse import quote
 
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 
 type Fields = tuple[tuple[bytes, bytes], ...]
 """Headers as (name, value) pairs."""

@@ -15,7 +15,7 @@ from kvstore.gateway.discovery.instances import (
     accepts_requests,
     names_of,
 )
-from kvstore.gateway.path_normalization import escaped
+from kvstore.routes.path_normalization import escaped
 from kvstore.types.service_instance import TCP
 
 EMPTY_SERVICES_MAX: Final = 10_000

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvstore.gateway.auth.auth_service import Admission, AuthService
-    from kvstore.gateway.errors import GatewayError
     from kvstore.gateway.proxy.dispatcher import Dispatcher
+    from kvstore.routes.errors import GatewayError
     from kvstore.shared.http.interfaces import Receiver
 
 _CUT_SHORT: Final = "Its response ended early"

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import IO, Final
 
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.interfaces import Exchange
 from kvstore.shared.runtime.throttled_log import ThrottledLog
 

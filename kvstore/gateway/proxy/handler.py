@@ -13,7 +13,6 @@ from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry, PasswordWait
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.auth.passwords import PasswordCheck
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import with_cookies
 from kvstore.gateway.proxy.client_ip import Networks, origin_of
@@ -33,6 +32,7 @@ from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.matchers import host_of
 from kvstore.gateway.routing.policy import Decision, Policy, RateLimit
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange

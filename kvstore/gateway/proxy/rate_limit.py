@@ -18,7 +18,7 @@ from math import ceil
 from mmap import mmap
 from typing import TYPE_CHECKING, Final
 
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 
 if TYPE_CHECKING:
     from kvstore.gateway.routing.policy import RateLimit

@@ -17,9 +17,9 @@ from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.certificates import names_of_certificate
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.passwords import PasswordCheck
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.relay import Relay
+from kvstore.routes.errors import GatewayError
 
 if TYPE_CHECKING:
     from kvstore.gateway.auth.auth_service import AuthService

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 import msgspec
 
 from kvstore.gateway import grpc_status
-from kvstore.gateway.errors import GatewayError, date_line
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
 from kvstore.gateway.proxy.request_headers import forwarded_trailers, has_connection_login
 from kvstore.gateway.proxy.response_headers import (
@@ -29,6 +28,7 @@ from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
 from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
+from kvstore.routes.errors import GatewayError, date_line
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused

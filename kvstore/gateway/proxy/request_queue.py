@@ -18,8 +18,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Final
 
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.request_limit import RequestCounts, RequestLimit, Slot
+from kvstore.routes.errors import GatewayError
 
 WAIT_SECONDS: Final = 10.0
 SLOW_QUEUE_SECONDS: Final = 0.5

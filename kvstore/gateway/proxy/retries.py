@@ -7,11 +7,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.request_limit import lane_of
 from kvstore.gateway.proxy.request_queue import Waiter, overload_error
 from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
 from kvstore.gateway.telemetry.waits import SLOW_SECONDS
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.client import ClientConnection
 
 if TYPE_CHECKING:

@@ -14,7 +14,6 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from kvstore.gateway.path_normalization import parts_of
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.entrances import Entrances
 from kvstore.gateway.reach.inheritance import InheritanceSearch
@@ -28,6 +27,7 @@ from kvstore.gateway.reach.samples import (
 from kvstore.gateway.routing.access import NOBODY, Scope, access_source
 from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.routes.path_normalization import parts_of
 
 SAMPLES_MAX: Final = 100_000
 """The maximum number of requests to compare for one change."""

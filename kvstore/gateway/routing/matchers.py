@@ -7,7 +7,7 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 
 from kvstore.gateway.auth.headers import CONSUMER, normalized
-from kvstore.gateway.path_normalization import normal_path
+from kvstore.routes.path_normalization import normal_path
 from kvstore.shared.http.request_head import RequestHead
 
 PATH_PARTS_MAX: Final = 64

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from kvstore.gateway.path_normalization import escaped
 from kvstore.gateway.routing.cors import Preflight
 from kvstore.gateway.routing.matchers import (
     PATH_PARTS_MAX,
@@ -15,6 +14,7 @@ from kvstore.gateway.routing.matchers import (
     folded,
 )
 from kvstore.gateway.routing.policy import Policy
+from kvstore.routes.path_normalization import escaped
 from kvstore.shared.http.request_head import RequestHead
 
 

@@ -22,15 +22,6 @@ from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
-from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.path_normalization import (
-    ENCODED_SLASH,
-    PathError,
-    parts_of,
-    slash_spellings,
-    split_target,
-    with_slashes,
-)
 from kvstore.gateway.routing.access import NOBODY, AccessIndex
 from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
@@ -38,6 +29,15 @@ from kvstore.gateway.routing.matchers import PERCENT, cookie_of, has_fields, hos
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
 from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
+from kvstore.routes.errors import GatewayError
+from kvstore.routes.path_normalization import (
+    ENCODED_SLASH,
+    PathError,
+    parts_of,
+    slash_spellings,
+    split_target,
+    with_slashes,
+)
 from kvstore.shared.http.request_head import RequestHead
 
 _BY_NAME: Final = Policy()

@@ -9,7 +9,7 @@ from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.auth.support import NOW, public_jwk, token
 

@@ -20,7 +20,7 @@ from kvstore.gateway.auth.passwords import (
     PasswordCache,
     PasswordCheck,
 )
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.auth.support import NOW, issuer, token

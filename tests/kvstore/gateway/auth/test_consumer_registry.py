@@ -15,7 +15,7 @@ from kvstore.gateway.auth.consumer_registry import (
     PasswordWait,
 )
 from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.jwks import KEYS_MAX
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS, REFRESH_SECONDS, RETRY_SECONDS

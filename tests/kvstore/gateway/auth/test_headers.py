@@ -13,7 +13,7 @@ from kvstore.gateway.auth.headers import (
     as_lines,
     consumer_fields,
 )
-from kvstore.gateway.errors import GatewayError
+from kvstore.routes.errors import GatewayError
 
 
 def as_cgi_reads(name: bytes) -> str:

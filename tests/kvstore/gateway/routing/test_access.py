@@ -10,12 +10,12 @@ from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head, describe_routes
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.path_normalization import parts_of
 from kvstore.gateway.routing.access import Scope
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.errors import GatewayError
+from kvstore.routes.path_normalization import parts_of
 from tests.kvstore.gateway.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with
 from tests.kvstore.gateway.routing.support import ROUTES, named_table, status_of, table_of
 

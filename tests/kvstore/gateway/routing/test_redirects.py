@@ -3,8 +3,8 @@
 import pytest
 
 from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.routing.redirects import https_redirect
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.routing.support import status_of, table_of
 

@@ -6,10 +6,10 @@ from hypothesis import strategies as st
 
 from kvstore.gateway.discovery import catalog
 from kvstore.gateway.discovery.instances import read_instance
-from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.explain import as_text, explain
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 
 

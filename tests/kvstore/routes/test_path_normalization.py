@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.path_normalization import (
+from kvstore.routes.path_normalization import (
     PathError,
     escaped,
     normal_path,
