@@ -19,9 +19,6 @@ from kvstore.gateway.discovery.instances import (
     ServiceInstance,
     sticky_distance,
 )
-from kvstore.gateway.proxy.request_headers import forwarded_request_headers
-from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
-from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.routing.availability import by_name_advice, unavailable_error
 from kvstore.gateway.routing.cors import preflight_of
@@ -30,6 +27,9 @@ from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable, inherited_by
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.request_headers import forwarded_request_headers
+from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, response_edits
+from kvstore.routes.headers.response_headers import HeaderEdits
 from kvstore.routes.path_normalization import PathError, parts_of, split_target
 from kvstore.shared.http.request_head import RequestHead
 

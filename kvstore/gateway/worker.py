@@ -38,7 +38,6 @@ from kvstore.gateway.discovery.short_hosts import ShortHosts
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
 from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
 from kvstore.gateway.proxy.backlog import BacklogLimit
-from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.expired import Entries, ExpiredInstances
 from kvstore.gateway.proxy.handler import Proxy
@@ -55,6 +54,7 @@ from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.client_ip import Networks
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.origins import LOCAL_PAGES_ONLY

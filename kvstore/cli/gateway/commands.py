@@ -35,8 +35,8 @@ from kvstore.shared.runtime.portable import cpu_count
 if TYPE_CHECKING:
     from kvstore.gateway.discovery.dns_server import DnsSockets
     from kvstore.gateway.listeners import ListeningSockets
-    from kvstore.gateway.proxy.client_ip import Networks
     from kvstore.gateway.worker import WorkerSettings
+    from kvstore.routes.headers.client_ip import Networks
     from kvstore.shared.http.tls.client import OutgoingTls
     from kvstore.shared.tracing.settings import TracingSettings
 
@@ -188,10 +188,10 @@ def run(
     from kvstore.cli.serve.serve import loop_factory
     from kvstore.gateway import worker
     from kvstore.gateway.listeners import for_each_process
-    from kvstore.gateway.proxy.client_ip import read_networks, read_trusted_headers
     from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX
     from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
     from kvstore.gateway.shared_memory import SharedBuffers
+    from kvstore.routes.headers.client_ip import read_networks, read_trusted_headers
 
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
     headers = read_trusted_headers(filter(str.strip, trusted_headers.split(",")), proxies)

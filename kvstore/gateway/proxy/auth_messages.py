@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, Admission, AuthService
 from kvstore.gateway.auth.authenticator import AUTHORIZATION
 from kvstore.gateway.auth.headers import IDENTITY_PREFIXES, ReservedHeaders, as_lines
-from kvstore.gateway.proxy.cookies import AuthCookies
-from kvstore.gateway.proxy.request_headers import NOT_FORWARDED_IN_REQUESTS
-from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, PRIVATE
-from kvstore.gateway.proxy.response_headers import HeaderEdits, forwarded_response_head
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.cookies import AuthCookies
+from kvstore.routes.headers.request_headers import NOT_FORWARDED_IN_REQUESTS
+from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, PRIVATE
+from kvstore.routes.headers.response_headers import HeaderEdits, forwarded_response_head
 from kvstore.routes.path_normalization import split_target
 from kvstore.shared.http.head_parser import ResponseHead, named_by_connection
 from kvstore.shared.http.request_head import RequestHead

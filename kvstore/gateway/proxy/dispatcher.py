@@ -21,7 +21,6 @@ from kvstore.gateway.proxy.buffering import BufferSpace
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.proxy.request_queue import RequestQueues
-from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, private_if_cookies
 from kvstore.gateway.proxy.retry_budget import RetryBudgets
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import AFFINITIES, RoutingTable
@@ -32,6 +31,7 @@ from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Waits
 from kvstore.routes.errors import GatewayError, date_line
+from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, private_if_cookies
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.h2.rate_limits import TokenBucket
 from kvstore.shared.http.head_parser import Request

@@ -15,24 +15,24 @@ from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import with_cookies
-from kvstore.gateway.proxy.client_ip import Networks, origin_of
-from kvstore.gateway.proxy.cookies import AuthCookies
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.pages import page_rejection
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
-from kvstore.gateway.proxy.request_headers import (
-    forwarded_request_headers,
-    trusted_lines,
-    with_origin,
-)
-from kvstore.gateway.proxy.response_edits import response_edits
-from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.matchers import host_of
 from kvstore.gateway.routing.policy import Decision, Policy, RateLimit
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.client_ip import Networks, origin_of
+from kvstore.routes.headers.cookies import AuthCookies
+from kvstore.routes.headers.request_headers import (
+    forwarded_request_headers,
+    trusted_lines,
+    with_origin,
+)
+from kvstore.routes.headers.response_edits import response_edits
+from kvstore.routes.headers.response_headers import HeaderEdits
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange

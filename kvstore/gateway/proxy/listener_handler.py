@@ -1,10 +1,10 @@
 """The request handler for addresses that are public or redirect to HTTPS."""
 
 from kvstore.gateway.listeners import ListenOptions
-from kvstore.gateway.proxy.client_ip import origin_of
 from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.routing.redirects import https_redirect
+from kvstore.routes.headers.client_ip import origin_of
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange

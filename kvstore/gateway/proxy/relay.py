@@ -12,8 +12,15 @@ import msgspec
 
 from kvstore.gateway import grpc_status
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
-from kvstore.gateway.proxy.request_headers import forwarded_trailers, has_connection_login
-from kvstore.gateway.proxy.response_headers import (
+from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
+from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
+from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
+from kvstore.gateway.routing.availability import timeout_error
+from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.gateway.telemetry.waits import Wait
+from kvstore.routes.errors import GatewayError, date_line
+from kvstore.routes.headers.request_headers import forwarded_trailers, has_connection_login
+from kvstore.routes.headers.response_headers import (
     MOVED,
     SET_COOKIE,
     HeaderEdits,
@@ -21,14 +28,7 @@ from kvstore.gateway.proxy.response_headers import (
     rewrite_cookie_paths,
     rewrite_location,
 )
-from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
-from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
-from kvstore.gateway.proxy.sse import Events, is_event_stream
-from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
-from kvstore.gateway.routing.availability import timeout_error
-from kvstore.gateway.telemetry.request_record import RequestOutcome
-from kvstore.gateway.telemetry.waits import Wait
-from kvstore.routes.errors import GatewayError, date_line
+from kvstore.routes.headers.sse import Events, is_event_stream
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused
@@ -39,11 +39,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvstore.gateway.auth.auth_service import Admission
-    from kvstore.gateway.proxy.client_ip import Origin
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
     from kvstore.gateway.routing.table import RoutingTable
+    from kvstore.routes.headers.client_ip import Origin
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.interfaces import Exchange
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from kvstore.gateway.proxy.buffering import READ_BYTES, BufferFile, BufferSpace
-from kvstore.gateway.proxy.sse import is_event_stream
+from kvstore.routes.headers.sse import is_event_stream
 from kvstore.shared.http.head_parser import ResponseHead
 from kvstore.shared.http.interfaces import Exchange
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.listeners import for_each_process, incoming_tls, open_sockets
-from kvstore.gateway.proxy.client_ip import read_networks
+from kvstore.routes.headers.client_ip import read_networks
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.server import Server
 from kvstore.shared.http.tls.settings import TlsSettings

@@ -4,7 +4,7 @@ from base64 import b64encode
 
 import pytest
 
-from kvstore.gateway.proxy.client_ip import read_networks
+from kvstore.routes.headers.client_ip import read_networks
 from tests.kvstore.gateway.auth.consumers import hashed
 from tests.kvstore.gateway.auth.delegated import ADMITS, apply, delegated, route
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.proxy.client_ip import read_networks
+from kvstore.routes.headers.client_ip import read_networks
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 
 LOCAL, REBOUND = "Host: localhost:8080", "Host: news.example:8080"

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.proxy.client_ip import read_networks
+from kvstore.routes.headers.client_ip import read_networks
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
 
 

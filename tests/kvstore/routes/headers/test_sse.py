@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.proxy.sse import Events
+from kvstore.routes.headers.sse import Events
 
 EVENTS = st.lists(
     st.sampled_from([b"data: a\n\n", b"id: 1\r\ndata: b\r\n\r\n", b": still here\r\r"]), max_size=4

@@ -5,10 +5,10 @@ from typing import Final
 
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders, as_lines, normalized, without_claims
-from kvstore.gateway.proxy.client_ip import Origin
-from kvstore.gateway.proxy.response_headers import NOT_FORWARDED
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.client_ip import Origin
+from kvstore.routes.headers.response_headers import NOT_FORWARDED
 from kvstore.shared.http.head_parser import named_by_connection
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.trace_headers import HEADER_NAMES

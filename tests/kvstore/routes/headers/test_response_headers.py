@@ -1,6 +1,6 @@
 import pytest
 
-from kvstore.gateway.proxy.response_headers import (
+from kvstore.routes.headers.response_headers import (
     HeaderEdits,
     forwarded_response_head,
     rewrite_cookie_paths,

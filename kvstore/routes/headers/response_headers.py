@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.proxy.cookies import AuthCookies
-from kvstore.gateway.proxy.sse import is_event_stream
+from kvstore.routes.headers.cookies import AuthCookies
+from kvstore.routes.headers.sse import is_event_stream
 from kvstore.shared.http.bodies import UNBUFFERED
 from kvstore.shared.http.head_parser import ResponseHead, host_name, named_by_connection
 from kvstore.shared.http.status import status_line

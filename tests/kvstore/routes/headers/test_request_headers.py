@@ -5,13 +5,13 @@ import pytest
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.proxy.request_headers import (
+from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.routes.errors import GatewayError
+from kvstore.routes.headers.request_headers import (
     GATEWAYS_MAX,
     forwarded_request_headers,
     forwarded_trailers,
 )
-from kvstore.gateway.routing.policy import Decision, Policy
-from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 
 

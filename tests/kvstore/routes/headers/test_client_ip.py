@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.proxy.client_ip import Origin, origin_of, read_networks
+from kvstore.routes.headers.client_ip import Origin, origin_of, read_networks
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.request_head import RequestHead
 

@@ -1,0 +1,1 @@
+"""The rules for the headers that a gateway forwards, adds and rewrites."""
