@@ -23,8 +23,6 @@ from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
 from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
-from kvstore.gateway.discovery.instances import SERVICES, read_instance
-from kvstore.gateway.discovery.short_hosts import read_short_hosts
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.reach.inheritance import inherited_rules
@@ -32,6 +30,8 @@ from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.services.instances import SERVICES, read_instance
+from kvstore.routes.services.short_hosts import read_short_hosts
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import read_request
 from kvstore.shared.http.request_head import RequestHead

@@ -13,12 +13,6 @@ from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.auth.auth_service import AuthService, several_services_error
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
-from kvstore.gateway.discovery.instances import (
-    SERVICES,
-    InvalidInstance,
-    ServiceInstance,
-    sticky_distance,
-)
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.routing.availability import by_name_advice, unavailable_error
 from kvstore.gateway.routing.cors import preflight_of
@@ -31,6 +25,12 @@ from kvstore.routes.headers.request_headers import forwarded_request_headers
 from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.routes.headers.response_headers import HeaderEdits
 from kvstore.routes.path_normalization import PathError, parts_of, split_target
+from kvstore.routes.services.instances import (
+    SERVICES,
+    InvalidInstance,
+    ServiceInstance,
+    sticky_distance,
+)
 from kvstore.shared.http.request_head import RequestHead
 
 LINES_MAX: Final = 20

@@ -25,15 +25,6 @@ from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.active_documents import ActiveDocuments
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.discovery.host_names import expire_host_names
-from kvstore.gateway.discovery.instances import (
-    SERVICES,
-    InvalidInstance,
-    ServiceInstance,
-    instance_id,
-    is_available,
-    names_of,
-    read_instance,
-)
 from kvstore.gateway.discovery.short_hosts import ShortHosts
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
 from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
@@ -55,6 +46,15 @@ from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Networks
+from kvstore.routes.services.instances import (
+    SERVICES,
+    InvalidInstance,
+    ServiceInstance,
+    instance_id,
+    is_available,
+    names_of,
+    read_instance,
+)
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.origins import LOCAL_PAGES_ONLY

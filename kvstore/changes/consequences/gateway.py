@@ -27,8 +27,6 @@ from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.last_known_good import search_history
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes
 from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
-from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.reach.conflicts import unused_messages, unused_routes
 from kvstore.gateway.reach.plan import plan_lines
@@ -36,6 +34,8 @@ from kvstore.gateway.routing.availability import has_instance, unavailable_error
 from kvstore.gateway.routing.policy import Timeouts
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 

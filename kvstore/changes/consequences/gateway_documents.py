@@ -16,10 +16,10 @@ from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.gateway.config.stored_issuers import valid_auth_services
-from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.instances import SERVICES
 
 KEPT_ROUTES_MAX: Final = 4096
 """The number of parsed routes to keep between actions, each of which needs all routes."""

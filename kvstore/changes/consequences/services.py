@@ -7,7 +7,7 @@ from kvstore.changes.consequences.gateway_documents import routing_table
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import prefix_end
 from kvstore.gateway.config.route_parser import ROUTES
-from kvstore.gateway.discovery.instances import (
+from kvstore.routes.services.instances import (
     SERVICES,
     ServiceInstance,
     accepts_requests,

@@ -17,7 +17,6 @@ from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.config.document_types import READERS
-from kvstore.gateway.discovery.instances import SERVICES
 from kvstore.gateway.dry_run import (
     AuthResult,
     Stored,
@@ -31,6 +30,7 @@ from kvstore.gateway.dry_run import (
     unhealthy_instances,
 )
 from kvstore.gateway.explain import as_text
+from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.tools.common.terminal import print_escaped

@@ -30,15 +30,15 @@ from kvstore.gateway.config.document_types import READERS, name_of, validation_e
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES, changed_routes
 from kvstore.gateway.config.stored_issuers import void_grants
-from kvstore.gateway.discovery.instances import (
+from kvstore.gateway.reach.inheritance import inherited_rules
+from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.instances import (
     SERVICES,
     InvalidInstance,
     ServiceInstance,
     names_of,
     read_instance,
 )
-from kvstore.gateway.reach.inheritance import inherited_rules
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue

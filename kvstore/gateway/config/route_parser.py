@@ -23,7 +23,6 @@ from kvstore.gateway.config.condition_parser import (
     read_methods,
 )
 from kvstore.gateway.config.response_parser import read_response_policy
-from kvstore.gateway.discovery.instances import WEIGHT_MAX
 from kvstore.gateway.routing.matchers import Fields, PathPattern, read_path
 from kvstore.gateway.routing.policy import (
     EVERY_CONSUMER,
@@ -36,6 +35,7 @@ from kvstore.gateway.routing.policy import (
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.gateway.sections import Section, reading
 from kvstore.routes.path_normalization import ENCODED_SLASH
+from kvstore.routes.services.instances import WEIGHT_MAX
 from kvstore.types import prefixes
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes

@@ -14,7 +14,6 @@ from typing import Final
 import dns.name
 from dns.rdatatype import CNAME, SRV
 
-from kvstore.gateway.discovery.catalog import KnownService, KnownServices
 from kvstore.gateway.discovery.dns_records import (
     Addresses,
     Host,
@@ -24,8 +23,9 @@ from kvstore.gateway.discovery.dns_records import (
     alias_record,
     host_and_port,
 )
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import ServiceInstance, is_available
+from kvstore.routes.services.catalog import KnownService, KnownServices
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import ServiceInstance, is_available
 from kvstore.types.service_instance import SELECTORS, selectable_values
 
 SELECTIONS_MAX: Final = 4096

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SRV, A, RdataType
 
-from kvstore.gateway.discovery.instances import ServiceInstance
+from kvstore.routes.services.instances import ServiceInstance
 
 TTL_SECONDS: Final = 5
 """How long resolvers may cache a record, or its absence."""

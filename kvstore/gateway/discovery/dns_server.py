@@ -15,12 +15,12 @@ from typing import Any, Final, NamedTuple
 import dns.name
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.dns_records import TTL_SECONDS, Addresses, packed
 from kvstore.gateway.discovery.dns_zone import DEFAULT_ORIGIN, QUERY_BYTES_MAX, ServiceZone
-from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.listeners import open_sockets
 from kvstore.resolver import RESOLVER, STALE_WAIT_SECONDS
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.health import HealthResults
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
 from kvstore.util.cycles import drop_frames

@@ -19,7 +19,6 @@ from dns.flags import AA, CD, QR, RD, TC
 from dns.rdataclass import IN
 from dns.rdatatype import ANY, AXFR, CNAME, IXFR, NS, SOA, RdataType
 
-from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.dns_names import ServiceNames
 from kvstore.gateway.discovery.dns_records import (
     TTL_SECONDS,
@@ -29,7 +28,8 @@ from kvstore.gateway.discovery.dns_records import (
     address_records,
     plain_record,
 )
-from kvstore.gateway.discovery.health import HealthResults
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.health import HealthResults
 
 DEFAULT_ORIGIN: Final = dns.name.from_text("internal")
 UDP_BYTES_MAX: Final = 8192

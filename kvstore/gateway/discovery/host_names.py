@@ -6,13 +6,13 @@ therefore belong to another service by the time that its instance returns.
 
 from collections.abc import Callable, Mapping
 
-from kvstore.gateway.discovery.instances import (
+from kvstore.resolver import RESOLVER
+from kvstore.routes.services.instances import (
     InvalidInstance,
     ServiceInstance,
     is_available,
     read_instance,
 )
-from kvstore.resolver import RESOLVER
 
 
 def expire_host_names(

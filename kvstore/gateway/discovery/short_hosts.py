@@ -1,12 +1,4 @@
-"""The short hosts that have named a service, which all gateways remember in the store.
-
-``http://cart/users/7`` is a call to ``cart``, and ``http://gateway/users/7`` one to ``users``. Once
-``cart`` has no instance, only its past distinguishes the two. The key has one host per line, oldest
-first.
-
-A route without a host must not take the calls to ``cart`` or ``cart.internal`` either. While there
-is such a route, the host of every service is remembered, whether or not a client has used it.
-"""
+"""The task that stores the short hosts that have named a service, and follows them."""
 
 import asyncio
 import logging
@@ -17,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from kvstore.client import KvError, op
 from kvstore.client.lowlevel import jittered
 from kvstore.gateway.discovery.store_cache import PrefixCache
+from kvstore.routes.services.short_hosts import read_short_hosts
 from kvstore.types.health_rule import SHORT_HOSTS
 
 if TYPE_CHECKING:
@@ -28,11 +21,6 @@ HOSTS_MAX: Final = 4096
 """Beyond this many, the oldest hosts are forgotten. The longest ones still fit in one request."""
 RETRY_SECONDS: Final = 5.0
 _HOST: Final = re.compile(rb"[a-z0-9._-]{1,253}")
-
-
-def read_short_hosts(value: bytes | None) -> frozenset[bytes]:
-    """Parse the value of the key."""
-    return frozenset((value or b"").split())
 
 
 class ShortHosts:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from kvstore.gateway import grpc_status
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.buffering import BufferSpace
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts
@@ -32,6 +31,7 @@ from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Waits
 from kvstore.routes.errors import GatewayError, date_line
 from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, private_if_cookies
+from kvstore.routes.services.instances import ServiceInstance
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.h2.rate_limits import TokenBucket
 from kvstore.shared.http.head_parser import Request

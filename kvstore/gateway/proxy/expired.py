@@ -41,8 +41,8 @@ from kvstore import types as t
 from kvstore.client import KvError
 from kvstore.client.recipes.drain import last_version
 from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
-from kvstore.gateway.discovery.health import Health
-from kvstore.gateway.discovery.instances import (
+from kvstore.routes.services.health import Health
+from kvstore.routes.services.instances import (
     SERVICES,
     InstanceId,
     InvalidInstance,
@@ -58,9 +58,9 @@ from kvstore.util.text_encoding import decode_stored
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
     from kvstore.client.recipes.probe import Probe
-    from kvstore.gateway.discovery.catalog import KnownServices
     from kvstore.gateway.discovery.store_cache import PrefixCache
     from kvstore.gateway.proxy.load_balancer import LoadBalancer
+    from kvstore.routes.services.catalog import KnownServices
 
 log = logging.getLogger("kvstore.gateway")
 

@@ -16,15 +16,15 @@ from typing import Final
 import msgspec
 
 from kvstore.client.recipes.probe import Probe, ProbeResult, probe_of, run_probe, send_async
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import (
+from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
+from kvstore.gateway.shared_memory import SharedBuffer
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import (
     InstanceId,
     ServiceInstance,
     instance_id,
     is_available,
 )
-from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
-from kvstore.gateway.shared_memory import SharedBuffer
 from kvstore.shared.http.exchange import exchange
 from kvstore.types.health_check import INTERVAL_SECONDS, HealthState
 

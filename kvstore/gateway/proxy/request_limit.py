@@ -18,8 +18,8 @@ from mmap import mmap
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.shared_memory import REQUESTS_ROW_BYTES
+from kvstore.routes.services.instances import ServiceInstance, instance_id
 from kvstore.types.load_options import max_requests
 
 _COLUMNS: Final = REQUESTS_ROW_BYTES // 4

@@ -12,8 +12,8 @@ from hashlib import blake2b
 from mmap import mmap
 from typing import Final
 
-from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.shared_memory import TRIALS_BYTES
+from kvstore.routes.services.instances import ServiceInstance, instance_id
 
 PAUSES_SECONDS: Final = (0.05, 0.25, 1.0, 2.0, 4.0, 8.0, 16.0, 30.0)
 """The pauses before successive trials; the last one repeats."""

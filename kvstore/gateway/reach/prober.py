@@ -4,13 +4,13 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import NamedTuple
 
-from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance
 from kvstore.gateway.reach.samples import Sample
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.instances import SERVICES, ServiceInstance
 from kvstore.util.quoting import NAMES_MAX, counted, noun_with_names
 
 

@@ -19,9 +19,6 @@ from kvstore.gateway.auth.auth_service import (
 )
 from kvstore.gateway.auth.authenticator import access_error
 from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.health import Health
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
 from kvstore.gateway.routing.access import NOBODY, AccessIndex
 from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
@@ -38,6 +35,9 @@ from kvstore.routes.path_normalization import (
     split_target,
     with_slashes,
 )
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.health import Health
+from kvstore.routes.services.instances import InvalidInstance, ServiceInstance
 from kvstore.shared.http.request_head import RequestHead
 
 _BY_NAME: Final = Policy()

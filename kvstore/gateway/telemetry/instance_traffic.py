@@ -16,7 +16,7 @@ from typing import Any, Final
 import kvstore.types as t
 from kvstore.client import KvError, is_transient
 from kvstore.client.lowlevel import Failover
-from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance
+from kvstore.routes.services.instances import SERVICES, ServiceInstance
 from kvstore.types import calls
 
 POLL_SECONDS: Final = 1.0

@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES
-from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance, read_instance
 from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Entrance, Sample
 from kvstore.gateway.routing.access import Scope
 from kvstore.gateway.routing.matchers import is_identity_header, shown
 from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.routes.services.instances import SERVICES, ServiceInstance, read_instance
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Result
 from kvstore.util.quoting import noun_with_names

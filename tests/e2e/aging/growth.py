@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.agent.indexes import RESULTS_MAX
-from kvstore.gateway.discovery.catalog import EMPTY_SERVICES_MAX
 from kvstore.member.api.event_cache import EVENTS_MAX
 from kvstore.member.api.rest.body_cache import ENTRIES_MAX
 from kvstore.member.node.maintenance.member_health import SAMPLES_MAX
 from kvstore.member.rpc.readers.table import READER_BYTES, TABLE_BYTES_MAX
 from kvstore.member.server.heads import CACHED_HEADS_MAX
+from kvstore.routes.services.catalog import EMPTY_SERVICES_MAX
 from kvstore.store.mvcc.revision_log import BLOCK_SLOTS, SHARED_MAX
 
 WARM_UP_SAMPLES: Final = 2

@@ -33,8 +33,8 @@ from kvstore.client.lease import BaseLease
 from kvstore.client.recipes import drain, registry
 from kvstore.client.recipes.own_check import OwnCheck
 from kvstore.gateway.discovery.dns_server import open_dns_sockets
-from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.proxy.expired import ExpiredInstances
+from kvstore.routes.services.health import HealthResults
 from kvstore.types import HealthReportRequest
 from tests.e2e import processes
 from tests.e2e.cluster import Cluster

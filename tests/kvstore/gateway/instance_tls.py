@@ -3,7 +3,7 @@
 import json
 import ssl
 
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.support import Gateway

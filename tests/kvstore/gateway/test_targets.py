@@ -2,13 +2,13 @@
 
 import pytest
 
-from kvstore.gateway.discovery.health import Health
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.routing.matchers import Conditions, read_path
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.services.health import Health
+from kvstore.routes.services.instances import ServiceInstance
 from kvstore.shared.http.request_head import RequestHead
 
 CANARY = (RouteTarget("shop", "1", 90), RouteTarget("shop", "2", 10, ((b"x-canary", b"*"),)))

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.client import Instance, Item
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.types.service_drain import clear_draining, mark_draining, merge_registration
 from kvstore.types.service_instance import normalized
 

@@ -17,8 +17,6 @@ from unittest import mock
 
 from kvstore import types as t
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.matchers import Conditions, read_path
@@ -27,6 +25,8 @@ from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import ServiceInstance, instance_id
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.types.health_check import HealthState
 

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.types import KeyValue
 from kvstore.types.service_instance import AGENT_STATE, MARK
 

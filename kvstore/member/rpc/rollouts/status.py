@@ -265,7 +265,7 @@ def _is_standby(registration: t.KeyValue, routing: Routing) -> bool:
     if not routing.services:
         return False
     # A member without routes never imports the gateway.
-    from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+    from kvstore.routes.services.instances import ServiceInstance, read_instance
 
     entry = read_instance(registration.key, registration.value)
     return isinstance(entry, ServiceInstance) and routing.avoids(entry.service, entry.version)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from kvstore.client import Instance
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.testing import MemoryServer
 from tests.e2e.cluster import free_ports
 

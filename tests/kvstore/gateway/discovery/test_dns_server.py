@@ -13,11 +13,11 @@ import pytest
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.discovery import dns_server
-from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.dns_server import DnsServer, DnsSockets, open_dns_sockets
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.resolver import RESOLVER
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import ServiceInstance
 from tests.support.names import Names
 
 HOST = "127.0.0.1"

@@ -16,11 +16,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.gateway.discovery import dns_names
-from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.dns_records import ServiceRecords, host_and_port, packed
 from kvstore.gateway.discovery.dns_zone import QUERY_BYTES_MAX, ServiceZone
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import read_instance
+from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import read_instance
 from tests.support.length import only_long
 
 

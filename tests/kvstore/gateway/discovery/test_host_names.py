@@ -7,11 +7,11 @@ import pytest
 
 from kvstore import resolver
 from kvstore.gateway.discovery.host_names import expire_host_names
-from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.gateway.discovery.store_cache import PrefixCache
 from kvstore.gateway.proxy.health_checks import check_health
 from kvstore.gateway.proxy.load_balancer import LoadBalancer
 from kvstore.resolver import RESOLVER
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.types import LeaseGrantRequest, PutRequest, calls
 from kvstore.types.health_check import CheckOptions
 from tests.kvstore.gateway.support import FakeInstance, echo_request

@@ -8,8 +8,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from kvstore.gateway.discovery.health import Health
-from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy import health_checks
 from kvstore.gateway.proxy.health_checks import (
     HealthChecks,
@@ -18,6 +16,8 @@ from kvstore.gateway.proxy.health_checks import (
 )
 from kvstore.gateway.proxy.load_balancer import FAILURES_MAX, InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
+from kvstore.routes.services.health import Health
+from kvstore.routes.services.instances import ServiceInstance, instance_id
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions, HealthState
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways

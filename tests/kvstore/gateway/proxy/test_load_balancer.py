@@ -4,8 +4,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import product
 
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, instance_id
 from kvstore.gateway.proxy.load_balancer import (
     EJECTION_SECONDS,
     FAILURES_MAX,
@@ -13,6 +11,8 @@ from kvstore.gateway.proxy.load_balancer import (
     LoadBalancer,
 )
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, instance_id
 
 ONE, TWO = b"services/web/1", b"services/web/2"
 

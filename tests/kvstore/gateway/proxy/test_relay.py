@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.relay import BUFFERED_BYTES_MAX
+from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 
 GET = b"GET /web/a?b=c HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"

@@ -11,13 +11,13 @@ import pytest
 
 from kvstore import types as t
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.load_balancer import RESTING
 from kvstore.gateway.proxy.resting import CLIENTS_MAX, DELAY_SECONDS_MAX, ERRORS_MIN
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.instance_traffic import REFERENCE_SECONDS
+from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers

@@ -6,10 +6,10 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy.load_balancer import LoadBalancer
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.health import HealthResults
+from kvstore.routes.services.instances import ServiceInstance, instance_id
 from tests.kvstore.gateway.workers import running_gateways
 from tests.support.waiting import until
 

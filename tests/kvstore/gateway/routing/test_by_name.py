@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
 from kvstore.gateway.reach.change import RouteChange
@@ -15,6 +14,7 @@ from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
 
 CALLS = "service: web\nby_name: true\n"

@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.discovery import catalog
-from kvstore.gateway.discovery.instances import read_instance
 from kvstore.gateway.explain import as_text, explain
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.services import catalog
+from kvstore.routes.services.instances import read_instance
 from kvstore.shared.http.request_head import RequestHead
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.services.instances import ServiceInstance
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
 

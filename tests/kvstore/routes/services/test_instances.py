@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, read_instance
+from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, read_instance
 from kvstore.types.service_drain import clear_draining, mark_draining
 from kvstore.types.service_instance import normalized, stored_instance
 

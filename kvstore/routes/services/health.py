@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.discovery.instances import (
+from kvstore.routes.services.instances import (
     InstanceId,
     ServiceInstance,
     instance_id,

@@ -9,13 +9,13 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.discovery.instances import (
+from kvstore.routes.path_normalization import escaped
+from kvstore.routes.services.instances import (
     InvalidInstance,
     ServiceInstance,
     accepts_requests,
     names_of,
 )
-from kvstore.routes.path_normalization import escaped
 from kvstore.types.service_instance import TCP
 
 EMPTY_SERVICES_MAX: Final = 10_000

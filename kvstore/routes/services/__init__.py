@@ -1,0 +1,1 @@
+"""The services and instances that the store lists, and their health."""
