@@ -13,11 +13,6 @@ import msgspec
 
 from kvstore.client.recipes.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh
-from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, read_consumer
-from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
-from kvstore.gateway.auth.passwords import PasswordCache, PasswordCheck
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
@@ -29,6 +24,11 @@ from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh
+from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
+from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import SERVICES, read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts

@@ -10,9 +10,6 @@ from typing import Final
 import msgspec
 
 from kvstore.client.recipes.registry import TCP
-from kvstore.gateway.auth.auth_service import AuthService, several_services_error
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.routing.availability import by_name_advice, unavailable_error
 from kvstore.gateway.routing.cors import preflight_of
@@ -20,6 +17,9 @@ from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable, inherited_by
+from kvstore.routes.callers.auth_service import AuthService, several_services_error
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.headers import ReservedHeaders
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.request_headers import forwarded_request_headers
 from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, response_edits

@@ -19,11 +19,9 @@ import msgspec
 
 from kvstore.client.recipes.gateway_status import Gateway
 from kvstore.gateway.admin_server import AdminServer, closing_response, inherited_counts
-from kvstore.gateway.auth.consumer import CONSUMERS
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
-from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.active_documents import ActiveDocuments
 from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.host_names import expire_host_names
 from kvstore.gateway.discovery.short_hosts import ShortHosts
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
@@ -44,6 +42,8 @@ from kvstore.gateway.telemetry.metrics import HTTP2, STREAM_KINDS, Counts
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
+from kvstore.routes.callers.consumer import CONSUMERS
+from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Networks
 from kvstore.routes.services.instances import (

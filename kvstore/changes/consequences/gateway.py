@@ -20,9 +20,6 @@ from kvstore.changes.consequences.gateway_documents import (
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.consumer import CONSUMERS, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.last_known_good import search_history
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes
@@ -34,6 +31,9 @@ from kvstore.gateway.routing.availability import has_instance, unavailable_error
 from kvstore.gateway.routing.policy import Timeouts
 from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.issuers.issuer import Issuer

@@ -10,8 +10,6 @@ from kvstore.changes.consequences.reader import Reader
 from kvstore.client import Item, KvError, prefix_end
 from kvstore.client.models import item_of
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, read_route
@@ -19,6 +17,8 @@ from kvstore.gateway.config.stored_issuers import valid_auth_services
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.routing.routes import GatewayRoute, Routes
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.services.instances import SERVICES
 
 KEPT_ROUTES_MAX: Final = 4096

@@ -25,13 +25,13 @@ from kvstore.client.recipes.gateway_status import (
 )
 from kvstore.client.recipes.registry import Lookup
 from kvstore.errors import ErrorKind
-from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES, changed_routes
 from kvstore.gateway.config.stored_issuers import void_grants
 from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.services.instances import (
     SERVICES,
     InvalidInstance,

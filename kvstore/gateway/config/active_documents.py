@@ -21,8 +21,8 @@ from kvstore.gateway.config.route_parser import ROUTES, changed_routes
 
 if TYPE_CHECKING:
     from kvstore.client import Item
-    from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
     from kvstore.gateway.config.last_known_good import Versions
+    from kvstore.gateway.consumer_registry import ConsumerRegistry
     from kvstore.gateway.proxy.handler import Proxy
     from kvstore.gateway.shared_memory import SharedBuffer
 

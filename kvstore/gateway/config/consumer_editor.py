@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from kvstore.documents.yaml_output import yaml_text
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.consumer import read_consumer
+from kvstore.routes.callers.consumer import read_consumer
 from kvstore.util.yaml_reader import Mapping, Sequence, read_yaml
 
 

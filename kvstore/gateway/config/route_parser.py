@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.headers import ALWAYS_SET, is_claim_header
 from kvstore.gateway.config.condition_parser import (
     FIELD_NAME,
     read_conditions,
@@ -34,6 +33,7 @@ from kvstore.gateway.routing.policy import (
 )
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.gateway.sections import Section, reading
+from kvstore.routes.callers.headers import ALWAYS_SET, is_claim_header
 from kvstore.routes.path_normalization import ENCODED_SLASH
 from kvstore.routes.services.instances import WEIGHT_MAX
 from kvstore.types import prefixes

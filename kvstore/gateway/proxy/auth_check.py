@@ -31,8 +31,8 @@ from kvstore.shared.http.request_head import RequestHead
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvstore.gateway.auth.auth_service import Admission, AuthService
     from kvstore.gateway.proxy.dispatcher import Dispatcher
+    from kvstore.routes.callers.auth_service import Admission, AuthService
     from kvstore.routes.errors import GatewayError
     from kvstore.shared.http.interfaces import Receiver
 

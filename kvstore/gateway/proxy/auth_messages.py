@@ -7,9 +7,9 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
-from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, Admission, AuthService
-from kvstore.gateway.auth.authenticator import AUTHORIZATION
-from kvstore.gateway.auth.headers import IDENTITY_PREFIXES, ReservedHeaders, as_lines
+from kvstore.routes.callers.auth_service import CREDENTIAL_HEADERS, Admission, AuthService
+from kvstore.routes.callers.authenticator import AUTHORIZATION
+from kvstore.routes.callers.headers import IDENTITY_PREFIXES, ReservedHeaders, as_lines
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.cookies import AuthCookies
 from kvstore.routes.headers.request_headers import NOT_FORWARDED_IN_REQUESTS

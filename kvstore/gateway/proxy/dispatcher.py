@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore.gateway import grpc_status
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
+from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.proxy.buffering import BufferSpace
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts

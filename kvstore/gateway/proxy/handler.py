@@ -6,13 +6,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.auth.auth_service import Admission, AuthService, several_services_error
-from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
-from kvstore.gateway.auth.certificates import names_of_certificate
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry, PasswordWait
-from kvstore.gateway.auth.headers import ReservedHeaders
-from kvstore.gateway.auth.passwords import PasswordCheck
+from kvstore.gateway.consumer_registry import ConsumerRegistry, PasswordWait
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import with_cookies
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
@@ -23,6 +17,12 @@ from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.routing.matchers import host_of
 from kvstore.gateway.routing.policy import Decision, Policy, RateLimit
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import Admission, AuthService, several_services_error
+from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh, PendingAuth
+from kvstore.routes.callers.certificates import names_of_certificate
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.headers import ReservedHeaders
+from kvstore.routes.callers.passwords import PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Networks, origin_of
 from kvstore.routes.headers.cookies import AuthCookies

@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from kvstore.gateway.auth.authenticator import KeyRefresh
-from kvstore.gateway.auth.certificates import names_of_certificate
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.relay import Relay
+from kvstore.routes.callers.authenticator import KeyRefresh
+from kvstore.routes.callers.certificates import names_of_certificate
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.passwords import PasswordCheck
 from kvstore.routes.errors import GatewayError
 
 if TYPE_CHECKING:
-    from kvstore.gateway.auth.auth_service import AuthService
-    from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
+    from kvstore.gateway.consumer_registry import ConsumerRegistry
     from kvstore.gateway.proxy.dispatcher import Dispatcher
+    from kvstore.routes.callers.auth_service import AuthService
 
 SETTLE_SECONDS: Final = 0.5
 """The delay of a check. Routes and consumers from one transaction arrive on separate watches."""

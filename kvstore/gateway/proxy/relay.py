@@ -38,11 +38,11 @@ from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvstore.gateway.auth.auth_service import Admission
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
     from kvstore.gateway.routing.table import RoutingTable
+    from kvstore.routes.callers.auth_service import Admission
     from kvstore.routes.headers.client_ip import Origin
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.interfaces import Exchange

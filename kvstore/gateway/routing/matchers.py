@@ -6,7 +6,7 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from kvstore.gateway.auth.headers import CONSUMER, normalized
+from kvstore.routes.callers.headers import CONSUMER, normalized
 from kvstore.routes.path_normalization import normal_path
 from kvstore.shared.http.request_head import RequestHead
 

@@ -11,14 +11,6 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from kvstore.gateway.auth.auth_service import (
-    CREDENTIAL_HEADERS,
-    AuthService,
-    AuthServices,
-    InvalidAuthService,
-)
-from kvstore.gateway.auth.authenticator import access_error
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.routing.access import NOBODY, AccessIndex
 from kvstore.gateway.routing.availability import unavailable_error
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
@@ -26,6 +18,14 @@ from kvstore.gateway.routing.matchers import PERCENT, cookie_of, has_fields, hos
 from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
 from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
+from kvstore.routes.callers.auth_service import (
+    CREDENTIAL_HEADERS,
+    AuthService,
+    AuthServices,
+    InvalidAuthService,
+)
+from kvstore.routes.callers.authenticator import access_error
+from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.path_normalization import (
     ENCODED_SLASH,

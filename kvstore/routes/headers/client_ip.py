@@ -12,7 +12,7 @@ from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_netw
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.auth_service import CREDENTIAL_HEADERS, is_reserved
+from kvstore.routes.callers.auth_service import CREDENTIAL_HEADERS, is_reserved
 from kvstore.shared.http.head_parser import HOST
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.request_head import RequestHead

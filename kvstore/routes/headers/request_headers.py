@@ -3,9 +3,9 @@
 import re
 from typing import Final
 
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.headers import ReservedHeaders, as_lines, normalized, without_claims
 from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.headers import ReservedHeaders, as_lines, normalized, without_claims
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Origin
 from kvstore.routes.headers.response_headers import NOT_FORWARDED

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tests.compatibility.differential.comparison import parse, shape
 from tests.compatibility.differential.documents import LAYERS
-from tests.kvstore.gateway.auth.support import public_jwk
+from tests.kvstore.routes.callers.support import public_jwk
 
 _FILES: Final = {
     "shop.yaml": "db: {host: db1, port: 5432}\nhosts: [a, b]\n",

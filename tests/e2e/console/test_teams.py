@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from kvstore.client import Client
-from kvstore.gateway.auth.api_keys import hash_of_key
+from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.tools.teams import add_team
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker

@@ -13,7 +13,7 @@ import yaml
 from playwright.sync_api import sync_playwright
 
 from kvstore import connect
-from kvstore.gateway.auth.passwords import hash_of_password
+from kvstore.routes.callers.passwords import hash_of_password
 from tests.e2e.chromium import start_chromium
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE

@@ -13,8 +13,8 @@ from kvstore.errors import KvError
 from kvstore.types import RoleMapping, TrustedIssuer
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import READY_SECONDS, SEGMENT_BYTES, Member, wait_for
-from tests.kvstore.gateway.auth.support import token
 from tests.kvstore.member.rpc.credentials.support import ISS, key_set
+from tests.kvstore.routes.callers.support import token
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux", reason="uses prlimit")]
 

@@ -13,7 +13,7 @@ import pytest
 from kvstore.cli.common.examples import EXAMPLES
 from tests.e2e.namespaces import may_unshare
 from tests.e2e.processes import environment
-from tests.kvstore.gateway.auth.support import public_jwk
+from tests.kvstore.routes.callers.support import public_jwk
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

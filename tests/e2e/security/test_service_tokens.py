@@ -21,7 +21,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.members import restore
-from tests.kvstore.gateway.auth.support import public_jwk, token
+from tests.kvstore.routes.callers.support import public_jwk, token
 
 ETCDCTL: Final = shutil.which("etcdctl")
 

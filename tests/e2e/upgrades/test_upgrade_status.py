@@ -14,7 +14,7 @@ import pytest
 from tests.e2e.processes import Program, environment, read_url, wait_for
 from tests.e2e.upgrades.previous_site import PreviousSite
 from tests.e2e.versions import START_SECONDS
-from tests.kvstore.gateway.auth.support import public_jwk
+from tests.kvstore.routes.callers.support import public_jwk
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

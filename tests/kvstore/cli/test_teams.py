@@ -16,7 +16,7 @@ from kvstore.testing import MemoryServer
 from kvstore.tools.doctor.diagnose import _service_findings
 from kvstore.tools.teams import QUOTA_BYTES, team_permissions
 from tests.kvstore.cli.conftest import ask_in_memory
-from tests.kvstore.gateway.auth.support import public_jwk
+from tests.kvstore.routes.callers.support import public_jwk
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Protocol, Self
 
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
+from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.routing.table import RoutingTable

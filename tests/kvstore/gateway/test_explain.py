@@ -5,13 +5,13 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.authenticator import access_error
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.explain import Explanation, as_text, explain
 from kvstore.gateway.routing.matchers import Conditions, Fields, read_path
 from kvstore.gateway.routing.policy import Policy, Rules
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.authenticator import access_error
+from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, read_instance
 from kvstore.shared.http.request_head import RequestHead

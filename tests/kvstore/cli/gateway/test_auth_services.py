@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.client import lowlevel
-from kvstore.gateway.auth.auth_service import AuthServices
+from kvstore.routes.callers.auth_service import AuthServices
 from kvstore.tools.doctor.auth_service_checks import check_auth_services
 from kvstore.types import ServiceHealth, ServiceHealthResponse
 

@@ -7,8 +7,8 @@ import pytest
 
 from kvstore.cli.gateway import config
 from kvstore.client.recipes.gateway_status import wait_gateways
-from kvstore.gateway.auth.api_keys import digest
-from kvstore.gateway.auth.consumer import read_consumer
+from kvstore.routes.callers.api_keys import digest
+from kvstore.routes.callers.consumer import read_consumer
 from tests.support.batches import without_batches
 
 pytest_plugins = ["kvstore.testing.fixtures"]

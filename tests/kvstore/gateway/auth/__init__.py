@@ -1,1 +1,1 @@
-"""Tests for ``kvstore.gateway.auth``."""
+"""Tests for ``kvstore.routes.callers``."""

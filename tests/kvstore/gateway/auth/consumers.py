@@ -4,14 +4,14 @@ import asyncio
 import json
 from functools import cache
 
-from kvstore.gateway.auth.api_keys import RANDOM_BYTES, new_key
-from kvstore.gateway.auth.authenticator import KeyRefresh
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
-from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
+from kvstore.gateway.consumer_registry import ConsumerRegistry
+from kvstore.routes.callers.api_keys import RANDOM_BYTES, new_key
+from kvstore.routes.callers.authenticator import KeyRefresh
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.passwords import PasswordCheck, hash_of_password
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.auth.support import NOW, public_jwk, token
+from tests.kvstore.routes.callers.support import NOW, public_jwk, token
 
 KEY = new_key(b"k" * RANDOM_BYTES)
 URL = "https://id.test/jwks"

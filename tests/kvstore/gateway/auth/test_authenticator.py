@@ -8,22 +8,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.api_keys import RANDOM_BYTES, hash_of_key, new_key
-from kvstore.gateway.auth.authenticator import (
+from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
+from kvstore.routes.callers.authenticator import (
     CACHE_SIZE_MAX,
     Authenticator,
     KeyRefresh,
     access_error,
 )
-from kvstore.gateway.auth.consumer import Consumer, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.passwords import (
+from kvstore.routes.callers.consumer import Consumer, ConsumerDocument, read_consumer
+from kvstore.routes.callers.passwords import (
     PasswordCache,
     PasswordCheck,
 )
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
-from tests.kvstore.gateway.auth.support import NOW, issuer, token
+from tests.kvstore.routes.callers.support import NOW, issuer, token
 
 OTHER_KEY = new_key(b"o" * RANDOM_BYTES)
 

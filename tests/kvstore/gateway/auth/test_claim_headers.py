@@ -10,16 +10,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.api_keys import hash_of_key
-from kvstore.gateway.auth.authenticator import Authenticator
-from kvstore.gateway.auth.claim_headers import CLAIM_BYTES_MAX, CLAIM_HEADERS_MAX
-from kvstore.gateway.auth.consumer import read_consumer
 from kvstore.gateway.config.route_parser import read_route
+from kvstore.routes.callers.api_keys import hash_of_key
+from kvstore.routes.callers.authenticator import Authenticator
+from kvstore.routes.callers.claim_headers import CLAIM_BYTES_MAX, CLAIM_HEADERS_MAX
+from kvstore.routes.callers.consumer import read_consumer
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.auth.consumers import KEY
-from tests.kvstore.gateway.auth.support import NOW, issuer, token
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call
 from tests.kvstore.gateway.support import gateway
+from tests.kvstore.routes.callers.support import NOW, issuer, token
 
 TENANT = b"x-consumer-claim-tenant"
 CLAIMS = {"headers": {"Tenant": "org.id", "email": "email"}}

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.issuers import read_issuer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
 from kvstore.shared.issuers.jwks_fetch import proxy_for
 from tests.kvstore.gateway.auth.consumers import URL, World, bearer, staff, status_of
-from tests.kvstore.gateway.auth.support import public_jwk, token
+from tests.kvstore.routes.callers.support import public_jwk, token
 
 DISCOVERY = "https://id.test/.well-known/openid-configuration"
 

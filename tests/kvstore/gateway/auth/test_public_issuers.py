@@ -3,9 +3,9 @@
 import pytest
 
 from tests.kvstore.gateway.auth.delegated import apply, route
-from tests.kvstore.gateway.auth.support import issuer, public_jwk, token
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call
 from tests.kvstore.gateway.support import gateway
+from tests.kvstore.routes.callers.support import issuer, public_jwk, token
 
 GITHUB = "https://token.actions.githubusercontent.com"
 OURS = {"sub": "repo:acme/shop:ref:main", "repository_owner": "acme", "repository_owner_id": "7"}

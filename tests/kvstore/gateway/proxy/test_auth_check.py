@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.gateway.auth.api_keys import hash_of_key
-from kvstore.gateway.auth.headers import ALWAYS_SET, PROXY_HEADERS
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import DENIAL_BYTES_MAX
 from kvstore.gateway.routing.routes import InvalidRoute
 from kvstore.gateway.telemetry.access_log import line
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.routes.callers.api_keys import hash_of_key
+from kvstore.routes.callers.headers import ALWAYS_SET, PROXY_HEADERS
 from kvstore.routes.headers.client_ip import read_networks
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.auth.delegated import (
@@ -29,9 +29,9 @@ from tests.kvstore.gateway.auth.delegated import (
     register,
     route,
 )
-from tests.kvstore.gateway.auth.support import public_jwk, token
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call, encode
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer
+from tests.kvstore.routes.callers.support import public_jwk, token
 from tests.support.waiting import until
 
 PROTOCOLS = pytest.mark.parametrize("protocol", ["http", "h2c"])

@@ -4,15 +4,15 @@ import json
 
 import pytest
 
-from kvstore.gateway.auth.api_keys import hash_of_key
-from kvstore.gateway.auth.authenticator import Authenticator
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import handler
+from kvstore.routes.callers.api_keys import hash_of_key
+from kvstore.routes.callers.authenticator import Authenticator
 from kvstore.shared.http.head_templates import ID_HEADERS
 from tests.kvstore.gateway.auth.consumers import KEY
-from tests.kvstore.gateway.auth.support import NOW, issuer, token
 from tests.kvstore.gateway.routing.support import ALLOW
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
+from tests.kvstore.routes.callers.support import NOW, issuer, token
 
 
 def set_routes(front: Gateway, **documents: str) -> None:

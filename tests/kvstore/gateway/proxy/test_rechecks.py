@@ -9,17 +9,17 @@ from contextlib import asynccontextmanager, closing
 import grpc
 import pytest
 
-from kvstore.gateway.auth.api_keys import hash_of_key
 from kvstore.gateway.proxy import dispatcher, rechecks
 from kvstore.gateway.proxy.rechecks import Rechecks
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.websocket import POLICY_VIOLATION
+from kvstore.routes.callers.api_keys import hash_of_key
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.auth.delegated import ADMITS, SSO, apply, register, route
-from tests.kvstore.gateway.auth.support import NOW, public_jwk, token
 from tests.kvstore.gateway.messages import RecordingInstance
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 from tests.kvstore.gateway.workers import running_gateways
+from tests.kvstore.routes.callers.support import NOW, public_jwk, token
 from tests.support.grpc_instance import GrpcInstance
 from tests.support.waiting import until
 

@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.auth_service import AuthService
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.reach import closings, openings, prober
 from kvstore.gateway.reach.change import RouteChange
@@ -18,6 +17,7 @@ from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.reach.samples import common_requests
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import AuthService
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
 from tests.kvstore.gateway.routing.support import ROUTES, named_table, table_of
 

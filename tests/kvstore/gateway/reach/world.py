@@ -5,11 +5,11 @@ import random
 from itertools import product
 from typing import NamedTuple
 
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.consumer import Consumer
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.routing.support import table_of
 

@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
 from kvstore.gateway.routing.access import Scope
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.path_normalization import parts_of
 from tests.kvstore.gateway.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with

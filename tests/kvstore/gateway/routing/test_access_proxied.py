@@ -9,12 +9,12 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head, named_consumer
 from kvstore.gateway.explain import explain
 from kvstore.gateway.routing.policy import Rules
 from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from tests.kvstore.gateway.auth.delegated import EMPTY, apply, register
 from tests.kvstore.gateway.messages import Message, encode
 from tests.kvstore.gateway.support import (

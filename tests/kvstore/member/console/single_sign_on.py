@@ -15,9 +15,9 @@ from kvstore.member.api.response import HttpResponse
 from kvstore.member.console import sign_in
 from kvstore.member.console.session import ConsoleSession
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
-from tests.kvstore.gateway.auth.support import encoded
 from tests.kvstore.member.console.page import SETTINGS, Page
 from tests.kvstore.member.rpc.credentials.support import ISS, jwt
+from tests.kvstore.routes.callers.support import encoded
 from tests.support.host import Host
 
 CLIENT = t.SignIn("console", "s3cret")

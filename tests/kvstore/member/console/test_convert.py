@@ -11,10 +11,10 @@ import pytest
 
 from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.errors import Code, KvError
-from kvstore.gateway.auth.api_keys import hash_of_key
 from kvstore.member.api.response import HttpStatusError
 from kvstore.member.console import convert
 from kvstore.member.console.convert import PENDING_MAX, Converter
+from kvstore.routes.callers.api_keys import hash_of_key
 
 
 def test_parse_and_render_round_trip():

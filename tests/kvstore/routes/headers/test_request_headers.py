@@ -2,10 +2,10 @@ import re
 
 import pytest
 
-from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.routes.callers.headers import ReservedHeaders
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.request_headers import (
     GATEWAYS_MAX,

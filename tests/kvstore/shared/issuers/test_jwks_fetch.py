@@ -14,13 +14,13 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 
-from kvstore.gateway.auth.certificates import names_of_certificate
+from kvstore.routes.callers.certificates import names_of_certificate
 from kvstore.shared.issuers.jwks import KEY_SET_BYTES_MAX
 from kvstore.shared.issuers.jwks_cache import IssuerKeys
 from kvstore.shared.issuers.jwks_fetch import fetch_keys
 from kvstore.shared.issuers.key_source import DISCOVERY_PATH
-from tests.kvstore.gateway.auth.support import jwt_issuer, public_jwk
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
+from tests.kvstore.routes.callers.support import jwt_issuer, public_jwk
 from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.e2e

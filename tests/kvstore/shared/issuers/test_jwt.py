@@ -12,7 +12,14 @@ from hypothesis import strategies as st
 
 from kvstore.shared.issuers.jwks import ALGORITHMS, read_key_set
 from kvstore.shared.issuers.jwt import InvalidTokenError, Token, verify_token
-from tests.kvstore.gateway.auth.support import NOW, encoded, issuer, private_key, public_jwk, token
+from tests.kvstore.routes.callers.support import (
+    NOW,
+    encoded,
+    issuer,
+    private_key,
+    public_jwk,
+    token,
+)
 
 
 def verified(text: bytes, now: float = NOW, **document: Any) -> Token:

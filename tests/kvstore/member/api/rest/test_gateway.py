@@ -10,7 +10,6 @@ from multidict import CIMultiDict
 
 from kvstore.client import Store
 from kvstore.errors import KvError
-from kvstore.gateway.auth.passwords import hash_of_password
 from kvstore.member.api.openapi import document
 from kvstore.member.api.rest import gateway
 from kvstore.member.api.rest.errors import rest_error
@@ -20,6 +19,7 @@ from kvstore.member.rpc import service as services
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.member.server.counters import Counters
 from kvstore.member.server.inflight import InflightRequests, idle_timeout
+from kvstore.routes.callers.passwords import hash_of_password
 from kvstore.testing import MemoryServer
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.member.api.json_schema import faults

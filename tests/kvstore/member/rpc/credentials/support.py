@@ -8,10 +8,10 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
-from tests.kvstore.gateway.auth.support import public_jwk, token
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable
 from tests.kvstore.member.rpc.watch_stream import Stream
+from tests.kvstore.routes.callers.support import public_jwk, token
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 

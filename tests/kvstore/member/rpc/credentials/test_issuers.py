@@ -18,7 +18,6 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.credentials import issuer_changes, issuers
 from kvstore.shared.issuers import jwks_fetch
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
-from tests.kvstore.gateway.auth.support import private_key, public_jwk
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import (
     DENIED,
@@ -34,6 +33,7 @@ from tests.kvstore.member.rpc.credentials.support import (
     set_up,
     trust,
 )
+from tests.kvstore.routes.callers.support import private_key, public_jwk
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 

@@ -8,7 +8,7 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from jwt.algorithms import get_default_algorithms
 
-from kvstore.gateway.auth.issuers import read_issuer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.shared.issuers.issuer import Issuer
 
 NOW = 1_800_000_000.0

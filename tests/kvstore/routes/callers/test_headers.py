@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.auth.headers import (
+from kvstore.routes.callers.headers import (
     ALWAYS_SET,
     PROXY_HEADERS,
     ReservedHeaders,

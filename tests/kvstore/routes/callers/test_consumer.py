@@ -16,11 +16,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.consumer import Consumer, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.issuers import read_issuer
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.consumer import Consumer, ConsumerDocument, read_consumer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.util.jws import has_valid_signature
-from tests.kvstore.gateway.auth.support import jwt_issuer, private_key, public_jwk, token
+from tests.kvstore.routes.callers.support import jwt_issuer, private_key, public_jwk, token
 
 HASH = "6b51d431df5d7f141cbececcf79edf3dd861c3b4069f0b11661a3eefacbba918"
 BCRYPT = "$2y$05$qpLvnP0ALxPY0KYGgn5VTucgXj7hL1oDVpMiy3sKuyzyEfuZpG7rW"

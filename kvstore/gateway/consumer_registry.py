@@ -13,11 +13,11 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.auth.auth_service import AuthService, InvalidAuthService, scan_auth_services
-from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
-from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
-from kvstore.gateway.auth.passwords import PasswordCache, PasswordCheck
+from kvstore.routes.callers.auth_service import AuthService, InvalidAuthService, scan_auth_services
+from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh, PendingAuth
+from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
+from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer

@@ -24,18 +24,18 @@ from zlib import crc32
 
 import msgspec
 
-from kvstore.gateway.auth.api_keys import PREFIX, digest
-from kvstore.gateway.auth.auth_service import AuthService
-from kvstore.gateway.auth.claim_headers import claim_fields
-from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument
-from kvstore.gateway.auth.headers import Fields
-from kvstore.gateway.auth.issuers import ISSUERS
-from kvstore.gateway.auth.passwords import (
+from kvstore.gateway.sections import lenient_text
+from kvstore.routes.callers.api_keys import PREFIX, digest
+from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.callers.claim_headers import claim_fields
+from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument
+from kvstore.routes.callers.headers import Fields
+from kvstore.routes.callers.issuers import ISSUERS
+from kvstore.routes.callers.passwords import (
     PASSWORD_BYTES_MAX,
     PasswordCache,
     PasswordCheck,
 )
-from kvstore.gateway.sections import lenient_text
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer

@@ -7,21 +7,21 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from kvstore.gateway.auth import consumer_registry
-from kvstore.gateway.auth.consumer import Consumer
-from kvstore.gateway.auth.consumer_registry import (
+from kvstore.gateway import consumer_registry
+from kvstore.gateway.consumer_registry import (
     CHECKS_MAX,
     CHECKS_PER_NAME_MAX,
     PasswordWait,
 )
-from kvstore.gateway.auth.passwords import PasswordCheck, hash_of_password
+from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.callers.passwords import PasswordCheck, hash_of_password
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.jwks import KEYS_MAX
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS, REFRESH_SECONDS, RETRY_SECONDS
 from kvstore.util.password_gate import WINDOW_SECONDS
 from tests.kvstore.gateway.auth.consumers import URL, World, bearer, jwks, staff, status_of
-from tests.kvstore.gateway.auth.support import NOW, public_jwk
+from tests.kvstore.routes.callers.support import NOW, public_jwk
 
 
 def consumer(name: str, **fields: object) -> dict[bytes, bytes]:

@@ -19,11 +19,11 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.auth.api_keys import ApiKey, read_keys
-from kvstore.gateway.auth.certificates import read_certificates
-from kvstore.gateway.auth.headers import Fields, as_lines, consumer_fields
-from kvstore.gateway.auth.passwords import hash_error
 from kvstore.gateway.sections import Section, reading
+from kvstore.routes.callers.api_keys import ApiKey, read_keys
+from kvstore.routes.callers.certificates import read_certificates
+from kvstore.routes.callers.headers import Fields, as_lines, consumer_fields
+from kvstore.routes.callers.passwords import hash_error
 from kvstore.types import prefixes
 
 CONSUMERS: Final = prefixes.CONSUMERS.decode()

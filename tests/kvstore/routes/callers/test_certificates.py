@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from kvstore.gateway.auth.certificates import names_of_certificate
-from kvstore.gateway.auth.consumer import read_consumer
+from kvstore.routes.callers.certificates import names_of_certificate
+from kvstore.routes.callers.consumer import read_consumer
 
 REPORTED = {
     "subject": (
