@@ -17,8 +17,8 @@ from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.status import status_line
 
 if TYPE_CHECKING:
-    from kvstore.gateway.routing.table import RoutingTable
     from kvstore.gateway.shared_memory import SharedBuffer
+    from kvstore.routes.table.table import RoutingTable
     from kvstore.shared.http.errors import HttpError
     from kvstore.shared.http.head_parser import Request
     from kvstore.shared.http.interfaces import Exchange

@@ -21,9 +21,6 @@ from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_a
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.reach.inheritance import inherited_rules
-from kvstore.gateway.routing.matchers import shown
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh
 from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
@@ -32,6 +29,9 @@ from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import SERVICES, read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts
+from kvstore.routes.table.matchers import shown
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import read_request
 from kvstore.shared.http.request_head import RequestHead

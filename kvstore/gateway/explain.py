@@ -11,12 +11,6 @@ import msgspec
 
 from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.reach.conflicts import route_conflicts
-from kvstore.gateway.routing.availability import by_name_advice, unavailable_error
-from kvstore.gateway.routing.cors import preflight_of
-from kvstore.gateway.routing.matchers import host_of, shown
-from kvstore.gateway.routing.policy import Decision, Rules
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable, inherited_by
 from kvstore.routes.callers.auth_service import AuthService, several_services_error
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.callers.headers import ReservedHeaders
@@ -31,6 +25,12 @@ from kvstore.routes.services.instances import (
     ServiceInstance,
     sticky_distance,
 )
+from kvstore.routes.table.availability import by_name_advice, unavailable_error
+from kvstore.routes.table.cors import preflight_of
+from kvstore.routes.table.matchers import host_of, shown
+from kvstore.routes.table.policy import Decision, Rules
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable, inherited_by
 from kvstore.shared.http.request_head import RequestHead
 
 LINES_MAX: Final = 20

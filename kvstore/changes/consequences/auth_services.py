@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import CREDENTIAL_HEADERS, AuthService
 from kvstore.routes.callers.headers import normalized
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 from kvstore.util.quoting import noun_with_names
 
 

@@ -27,15 +27,15 @@ from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_a
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.reach.conflicts import unused_messages, unused_routes
 from kvstore.gateway.reach.plan import plan_lines
-from kvstore.gateway.routing.availability import has_instance, unavailable_error
-from kvstore.gateway.routing.policy import Timeouts
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import SERVICES
+from kvstore.routes.table.availability import has_instance, unavailable_error
+from kvstore.routes.table.policy import Timeouts
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 

@@ -15,11 +15,11 @@ from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.gateway.config.stored_issuers import valid_auth_services
 from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.routing.routes import GatewayRoute, Routes
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.services.instances import SERVICES
+from kvstore.routes.table.routes import GatewayRoute, Routes
+from kvstore.routes.table.table import RoutingTable
 
 KEPT_ROUTES_MAX: Final = 4096
 """The number of parsed routes to keep between actions, each of which needs all routes."""

@@ -30,7 +30,6 @@ from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ANYONE, ROUTES, changed_routes
 from kvstore.gateway.config.stored_issuers import void_grants
 from kvstore.gateway.reach.inheritance import inherited_rules
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.services.instances import (
     SERVICES,
@@ -39,6 +38,7 @@ from kvstore.routes.services.instances import (
     names_of,
     read_instance,
 )
+from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue

@@ -4,9 +4,9 @@ import difflib
 import re
 from typing import Final
 
-from kvstore.gateway.routing.matchers import METHODS, Conditions, Fields, read_path
 from kvstore.gateway.sections import Section
 from kvstore.routes.callers.headers import CONSUMER, GROUPS
+from kvstore.routes.table.matchers import METHODS, Conditions, Fields, read_path
 
 HOST: Final = re.compile(r"(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\]")
 FIELD_NAME: Final = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # RFC 9110 §5.6.2

@@ -19,9 +19,9 @@ from typing import Final, NamedTuple
 
 from kvstore.gateway.config.condition_parser import HOST
 from kvstore.gateway.config.route_parser import FIELDS
-from kvstore.gateway.routing.matchers import Conditions, PathPattern, read_path
-from kvstore.gateway.routing.routes import InvalidRoute
 from kvstore.gateway.sections import lenient_text
+from kvstore.routes.table.matchers import Conditions, PathPattern, read_path
+from kvstore.routes.table.routes import InvalidRoute
 
 PATHS_MAX: Final = 32
 """A document with more paths blocks every path of its hosts."""

@@ -4,10 +4,10 @@ import re
 from typing import Final
 
 from kvstore.gateway.config.condition_parser import FIELD_NAME, HOST, read_fields, read_methods
-from kvstore.gateway.routing.cors import ANY_ORIGIN, CORS_HEADERS, Cors
-from kvstore.gateway.routing.policy import ResponsePolicy
 from kvstore.gateway.sections import Section
 from kvstore.routes.headers.response_headers import HOP_BY_HOP
+from kvstore.routes.table.cors import ANY_ORIGIN, CORS_HEADERS, Cors
+from kvstore.routes.table.policy import ResponsePolicy
 from kvstore.util.durations import nanoseconds
 
 MAX_AGE_SECONDS_MAX: Final = 24 * 3600

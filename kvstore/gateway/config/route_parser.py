@@ -22,8 +22,12 @@ from kvstore.gateway.config.condition_parser import (
     read_methods,
 )
 from kvstore.gateway.config.response_parser import read_response_policy
-from kvstore.gateway.routing.matchers import Fields, PathPattern, read_path
-from kvstore.gateway.routing.policy import (
+from kvstore.gateway.sections import Section, reading
+from kvstore.routes.callers.headers import ALWAYS_SET, is_claim_header
+from kvstore.routes.path_normalization import ENCODED_SLASH
+from kvstore.routes.services.instances import WEIGHT_MAX
+from kvstore.routes.table.matchers import Fields, PathPattern, read_path
+from kvstore.routes.table.policy import (
     EVERY_CONSUMER,
     Policy,
     RateLimit,
@@ -31,11 +35,7 @@ from kvstore.gateway.routing.policy import (
     Rules,
     Timeouts,
 )
-from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
-from kvstore.gateway.sections import Section, reading
-from kvstore.routes.callers.headers import ALWAYS_SET, is_claim_header
-from kvstore.routes.path_normalization import ENCODED_SLASH
-from kvstore.routes.services.instances import WEIGHT_MAX
+from kvstore.routes.table.routes import GatewayRoute, Rewrite, RouteTarget
 from kvstore.types import prefixes
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes

@@ -6,9 +6,9 @@ from typing import Final
 
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.ownership.writer import Writer
-from kvstore.gateway.routing.access import Scope
-from kvstore.gateway.routing.matchers import PathPattern
-from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute
+from kvstore.routes.table.access import Scope
+from kvstore.routes.table.matchers import PathPattern
+from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
 from kvstore.types.teams import team_of
 
 _INTERNAL: Final = ".internal"

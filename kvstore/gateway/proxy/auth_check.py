@@ -21,9 +21,9 @@ from kvstore.gateway.proxy.auth_messages import (
     failure_error,
 )
 from kvstore.gateway.proxy.relay import Relay
-from kvstore.gateway.routing.availability import unavailable_error
-from kvstore.gateway.routing.policy import Decision, Policy, Timeouts
-from kvstore.gateway.routing.routes import RouteTarget
+from kvstore.routes.table.availability import unavailable_error
+from kvstore.routes.table.policy import Decision, Policy, Timeouts
+from kvstore.routes.table.routes import RouteTarget
 from kvstore.shared.http.client import SUCCESSES
 from kvstore.shared.http.head_parser import Request, ResponseHead
 from kvstore.shared.http.request_head import RequestHead

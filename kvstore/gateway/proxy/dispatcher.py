@@ -21,8 +21,6 @@ from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.proxy.request_queue import RequestQueues
 from kvstore.gateway.proxy.retry_budget import RetryBudgets
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import AFFINITIES, RoutingTable
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.gateway.telemetry.metrics import increase
@@ -32,6 +30,8 @@ from kvstore.gateway.telemetry.waits import Waits
 from kvstore.routes.errors import GatewayError, date_line
 from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, private_if_cookies
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import AFFINITIES, RoutingTable
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.h2.rate_limits import TokenBucket
 from kvstore.shared.http.head_parser import Request

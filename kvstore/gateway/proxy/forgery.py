@@ -5,10 +5,10 @@ from typing import Final
 from msgspec.structs import replace
 from multidict import CIMultiDict
 
-from kvstore.gateway.routing.cors import ANY_ORIGIN
-from kvstore.gateway.routing.matchers import shown
-from kvstore.gateway.routing.policy import Policy
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.cors import ANY_ORIGIN
+from kvstore.routes.table.matchers import shown
+from kvstore.routes.table.policy import Policy
 from kvstore.shared.http.origins import OTHER_SITES, foreign_origin, is_read
 from kvstore.shared.http.request_head import RequestHead
 

@@ -14,9 +14,6 @@ from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.pages import page_rejection
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
-from kvstore.gateway.routing.matchers import host_of
-from kvstore.gateway.routing.policy import Decision, Policy, RateLimit
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import Admission, AuthService, several_services_error
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh, PendingAuth
 from kvstore.routes.callers.certificates import names_of_certificate
@@ -33,6 +30,9 @@ from kvstore.routes.headers.request_headers import (
 )
 from kvstore.routes.headers.response_edits import response_edits
 from kvstore.routes.headers.response_headers import HeaderEdits
+from kvstore.routes.table.matchers import host_of
+from kvstore.routes.table.policy import Decision, Policy, RateLimit
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange

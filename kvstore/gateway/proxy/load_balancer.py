@@ -32,7 +32,6 @@ from kvstore.gateway.proxy import slow_start
 from kvstore.gateway.proxy.request_limit import RequestLimit, limit_of
 from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
 from kvstore.gateway.proxy.trials import TrialSchedule, private_memory
-from kvstore.gateway.routing.policy import Versions
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import STATUSES, Health, HealthResults
 from kvstore.routes.services.instances import (
@@ -43,6 +42,7 @@ from kvstore.routes.services.instances import (
     is_available,
     sticky_distance,
 )
+from kvstore.routes.table.policy import Versions
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters

@@ -6,10 +6,10 @@ Nobody has chosen to expose such a service. An ordinary route is that choice, so
 from typing import NamedTuple
 
 from kvstore.gateway.proxy.forgery import text_headers
-from kvstore.gateway.routing.matchers import host_of, shown
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.matchers import host_of, shown
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.origins import is_link, rebindable_host, remote_origin
 from kvstore.shared.http.request_head import RequestHead
 

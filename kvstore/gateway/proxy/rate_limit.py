@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 from kvstore.routes.errors import GatewayError
 
 if TYPE_CHECKING:
-    from kvstore.gateway.routing.policy import RateLimit
+    from kvstore.routes.table.policy import RateLimit
     from kvstore.shared.http.request_head import RequestHead
 
 ROWS: Final = 1 << 14

@@ -15,7 +15,6 @@ from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedB
 from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
 from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
-from kvstore.gateway.routing.availability import timeout_error
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
 from kvstore.routes.errors import GatewayError, date_line
@@ -29,6 +28,7 @@ from kvstore.routes.headers.response_headers import (
     rewrite_location,
 )
 from kvstore.routes.headers.sse import Events, is_event_stream
+from kvstore.routes.table.availability import timeout_error
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
 
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
-    from kvstore.gateway.routing.policy import Decision
-    from kvstore.gateway.routing.table import RoutingTable
     from kvstore.routes.callers.auth_service import Admission
     from kvstore.routes.headers.client_ip import Origin
+    from kvstore.routes.table.policy import Decision
+    from kvstore.routes.table.table import RoutingTable
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.interfaces import Exchange
 

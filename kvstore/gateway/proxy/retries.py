@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.proxy.request_limit import Slot
-    from kvstore.gateway.routing.policy import Decision
+    from kvstore.routes.table.policy import Decision
     from kvstore.shared.http.h2.client import ClientStream
     from kvstore.shared.http.head_parser import Request
     from kvstore.shared.http.peer import Peer

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 
 from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 
 
 class RouteChange:

@@ -8,7 +8,7 @@ from kvstore.gateway.reach.entrances import Entrances
 from kvstore.gateway.reach.inheritance import whole_rules
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Sample, common_requests
-from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.routes.table.routes import GatewayRoute
 
 
 def closed_routes(change: RouteChange) -> Iterator[str]:

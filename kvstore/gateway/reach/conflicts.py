@@ -7,8 +7,8 @@ import msgspec
 
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import common_requests, entrances_of
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 from kvstore.util.quoting import noun_with_names
 
 CONFLICTS_MAX: Final = 20

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.samples import ANY, Entrance, calls_by_name, entrances_of
-from kvstore.gateway.routing.access import Scope
-from kvstore.gateway.routing.matchers import Conditions
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.table.access import Scope
+from kvstore.routes.table.matchers import Conditions
+from kvstore.routes.table.table import RoutingTable
 
 
 class Entrances:

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
-from kvstore.gateway.routing.access import Rule, Scope
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.table.access import Rule, Scope
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 
 SOURCES_MAX: Final = 20
 """The maximum number of rules to list for one route."""

@@ -24,10 +24,10 @@ from kvstore.gateway.reach.samples import (
     common_requests,
     entrances_of,
 )
-from kvstore.gateway.routing.access import NOBODY, Scope, access_source
-from kvstore.gateway.routing.policy import Rules
-from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.routes.path_normalization import parts_of
+from kvstore.routes.table.access import NOBODY, Scope, access_source
+from kvstore.routes.table.policy import Rules
+from kvstore.routes.table.routes import GatewayRoute
 
 SAMPLES_MAX: Final = 100_000
 """The maximum number of requests to compare for one change."""

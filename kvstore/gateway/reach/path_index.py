@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from kvstore.gateway.routing.matchers import PathPattern
+from kvstore.routes.table.matchers import PathPattern
 
 
 class _Node[T]:

@@ -8,7 +8,7 @@ from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch, whole_rules
 from kvstore.gateway.reach.prober import Access
 from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
-from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.routes.table.routes import GatewayRoute
 from kvstore.util.quoting import counted, noun_with_names
 
 EFFECTS_MAX: Final = 3

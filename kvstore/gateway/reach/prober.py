@@ -5,12 +5,12 @@ from functools import cached_property
 from typing import NamedTuple
 
 from kvstore.gateway.reach.samples import Sample
-from kvstore.gateway.routing.matchers import shown
-from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Rules
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import SERVICES, ServiceInstance
+from kvstore.routes.table.matchers import shown
+from kvstore.routes.table.policy import EVERY_CONSUMER, Decision, Rules
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.util.quoting import NAMES_MAX, counted, noun_with_names
 
 

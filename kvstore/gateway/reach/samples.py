@@ -12,11 +12,11 @@ from urllib.parse import quote_from_bytes
 
 from msgspec.structs import replace
 
-from kvstore.gateway.routing.access import Scope
-from kvstore.gateway.routing.matchers import Conditions, Fields, PathPattern, folded, shown
-from kvstore.gateway.routing.routes import GatewayRoute, Rewrite
 from kvstore.routes.path_normalization import SEGMENT_PUNCTUATION, escaped, parts_of
 from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.table.access import Scope
+from kvstore.routes.table.matchers import Conditions, Fields, PathPattern, folded, shown
+from kvstore.routes.table.routes import GatewayRoute, Rewrite
 from kvstore.shared.http.request_head import RequestHead
 
 ANY: Final = b"*"

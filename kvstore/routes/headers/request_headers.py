@@ -3,12 +3,12 @@
 import re
 from typing import Final
 
-from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.callers.headers import ReservedHeaders, as_lines, normalized, without_claims
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Origin
 from kvstore.routes.headers.response_headers import NOT_FORWARDED
+from kvstore.routes.table.policy import Decision, Policy
 from kvstore.shared.http.head_parser import named_by_connection
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.trace_headers import HEADER_NAMES

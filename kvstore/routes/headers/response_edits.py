@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from kvstore.gateway.routing.cors import CORS_HEADERS, preflight_of
-from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.routes.headers.response_headers import HeaderEdits
+from kvstore.routes.table.cors import CORS_HEADERS, preflight_of
+from kvstore.routes.table.routes import GatewayRoute
 from kvstore.shared.http.request_head import RequestHead
 
 _PROXY_CACHING: Final = frozenset({b"cdn-cache-control", b"surrogate-control", b"x-accel-expires"})

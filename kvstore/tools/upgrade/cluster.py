@@ -12,8 +12,8 @@ from kvstore.client.recipes.gateway_status import Gateway, gateways
 from kvstore.errors import ErrorKind
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.dry_run import apply_fallbacks, build_table, document_errors
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.health.models import MemberHealth
+from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.upgrade.findings import Unchecked, shell_word
 from kvstore.types import calls
 from kvstore.util.version_order import version_order

@@ -7,10 +7,10 @@ from kvstore.gateway.config.route_parser import ANYONE, ROUTES
 from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Entrance, Sample
-from kvstore.gateway.routing.access import Scope
-from kvstore.gateway.routing.matchers import is_identity_header, shown
-from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.routes.services.instances import SERVICES, ServiceInstance, read_instance
+from kvstore.routes.table.access import Scope
+from kvstore.routes.table.matchers import is_identity_header, shown
+from kvstore.routes.table.routes import GatewayRoute
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Result
 from kvstore.util.quoting import noun_with_names

@@ -10,9 +10,9 @@ from typing import Protocol, Self
 from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.handler import Proxy
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.server import Server
 from kvstore.shared.tracing.sampling import sampler
 

@@ -6,11 +6,11 @@ from functools import partial
 import pytest
 
 from kvstore.gateway.admin_server import AdminServer, inherited_counts
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.shared_memory import SharedBuffer, SharedBuffers
 from kvstore.gateway.telemetry.metrics import Counts
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.server import Server
 from tests.kvstore.gateway.outcomes import outcome
 

@@ -6,14 +6,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.gateway.explain import Explanation, as_text, explain
-from kvstore.gateway.routing.matchers import Conditions, Fields, read_path
-from kvstore.gateway.routing.policy import Policy, Rules
-from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.authenticator import access_error
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, read_instance
+from kvstore.routes.table.matchers import Conditions, Fields, read_path
+from kvstore.routes.table.policy import Policy, Rules
+from kvstore.routes.table.routes import GatewayRoute, Rewrite, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from kvstore.gateway.routing.matchers import Conditions, read_path
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.matchers import Conditions, read_path
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
 CANARY = (RouteTarget("shop", "1", 90), RouteTarget("shop", "2", 10, ((b"x-canary", b"*"),)))

@@ -19,14 +19,14 @@ from kvstore import types as t
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.retries import Attempts
-from kvstore.gateway.routing.matchers import Conditions, read_path
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.routes.services.health import HealthResults
 from kvstore.routes.services.instances import ServiceInstance, instance_id
+from kvstore.routes.table.matchers import Conditions, read_path
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.types.health_check import HealthState
 

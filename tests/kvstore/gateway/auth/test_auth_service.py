@@ -5,9 +5,9 @@ import json
 import pytest
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.routing.policy import Rules
 from kvstore.routes.callers.auth_service import PASSED_HEADERS_MAX, AuthService, AuthServices
 from kvstore.routes.callers.issuers import read_issuer
+from kvstore.routes.table.policy import Rules
 from tests.kvstore.gateway.workers import running_gateways
 
 VALID = {"service": "verifier", "path": "/", "groups": ["staff"]}

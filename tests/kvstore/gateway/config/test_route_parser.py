@@ -11,14 +11,14 @@ from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.config.route_parser import changed_routes, read_route
-from kvstore.gateway.routing.policy import (
+from kvstore.routes.table.policy import (
     IDEMPOTENT_METHODS,
     RateLimit,
     RetryPolicy,
     Rules,
     Timeouts,
 )
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 
 FULL = """\
 host: [shop.example.com, '*.Example.org']

@@ -12,13 +12,13 @@ import pytest
 
 from kvstore.gateway.proxy.auth_check import AuthCheck
 from kvstore.gateway.proxy.auth_messages import DENIAL_BYTES_MAX
-from kvstore.gateway.routing.routes import InvalidRoute
 from kvstore.gateway.telemetry.access_log import line
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.headers import ALWAYS_SET, PROXY_HEADERS
 from kvstore.routes.headers.client_ip import read_networks
+from kvstore.routes.table.routes import InvalidRoute
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.auth.delegated import (
     ADMITS,

@@ -10,8 +10,8 @@ from kvstore.gateway.proxy import handler
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.certificates import names_of_certificate
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
-from tests.kvstore.gateway.routing.support import ALLOW
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
+from tests.kvstore.routes.table.support import ALLOW
 
 BASIC = "Authorization: Basic " + b64encode(b"ada:right").decode()
 OTHER = "Origin: https://other.test"

@@ -10,9 +10,9 @@ from kvstore.gateway.proxy.load_balancer import (
     InstanceState,
     LoadBalancer,
 )
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.services.health import HealthResults
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, instance_id
+from kvstore.routes.table.table import RoutingTable
 
 ONE, TWO = b"services/web/1", b"services/web/2"
 

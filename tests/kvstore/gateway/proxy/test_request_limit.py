@@ -16,11 +16,11 @@ from kvstore.gateway.proxy import request_queue, retries
 from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.proxy.request_queue import WAIT_SECONDS, WAITING_MAX
 from kvstore.gateway.proxy.retries import Attempts
-from kvstore.gateway.routing.policy import Decision, Policy
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.policy import Decision, Policy
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Responder, Writer, gateway
 from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers

@@ -14,10 +14,10 @@ from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.load_balancer import RESTING
 from kvstore.gateway.proxy.resting import CLIENTS_MAX, DELAY_SECONDS_MAX, ERRORS_MIN
 from kvstore.gateway.proxy.retries import Attempts
-from kvstore.gateway.routing.policy import Decision, Policy
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.gateway.telemetry.instance_traffic import REFERENCE_SECONDS
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.policy import Decision, Policy
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways
 from tests.sim.fleet.gateways import Process, Timers

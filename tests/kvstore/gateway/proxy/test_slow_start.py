@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from kvstore.gateway.proxy.load_balancer import LoadBalancer
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.services.health import HealthResults
 from kvstore.routes.services.instances import ServiceInstance, instance_id
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.workers import running_gateways
 from tests.support.waiting import until
 

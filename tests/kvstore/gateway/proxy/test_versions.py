@@ -11,9 +11,9 @@ from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.explain import explain
 from kvstore.gateway.proxy.load_balancer import EJECTION_SECONDS, FAILURES_MAX
 from kvstore.gateway.proxy.retries import Attempts
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
 from tests.sim.fleet.gateways import Process, Timers
 

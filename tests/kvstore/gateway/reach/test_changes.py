@@ -15,11 +15,11 @@ from kvstore.gateway.reach.inheritance import Inheritance, inherited_rules
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.reach.samples import common_requests
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
-from tests.kvstore.gateway.routing.support import ROUTES, named_table, table_of
+from tests.kvstore.routes.table.support import ROUTES, named_table, table_of
 
 
 def change_of(stored: str | RoutingTable, edits: str) -> RouteChange:

@@ -11,8 +11,8 @@ from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.prober import Prober
 from kvstore.gateway.reach.samples import Sample
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 
 DOCS = Path(__file__).parents[4] / "docs"
 PAGES = [*sorted((DOCS / "gateway").glob("*.md"), reverse=True), DOCS / "how-do-i.md"]

@@ -7,9 +7,9 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.gateway.reach.inheritance import SOURCES_MAX, inherited_rules
-from kvstore.gateway.routing.policy import Decision
+from kvstore.routes.table.policy import Decision
 from tests.kvstore.gateway.reach.world import REQUESTS, random_route, table_with
-from tests.kvstore.gateway.routing.support import named_table, table_of
+from tests.kvstore.routes.table.support import named_table, table_of
 
 
 @pytest.mark.parametrize(

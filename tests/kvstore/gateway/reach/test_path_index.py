@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from kvstore.gateway.reach.path_index import PathIndex
 from kvstore.gateway.reach.samples import common_paths
-from kvstore.gateway.routing.matchers import PathPattern
+from kvstore.routes.table.matchers import PathPattern
 
 PARTS = st.lists(st.sampled_from([b"a", b"b", None]), max_size=3).map(tuple)
 PATTERNS = st.builds(PathPattern, st.just(""), PARTS, st.just(()), st.booleans())

@@ -6,12 +6,12 @@ from itertools import product
 from typing import NamedTuple
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.routes import GatewayRoute
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.routing.support import table_of
+from tests.kvstore.routes.table.support import table_of
 
 HOSTS = (b"a.test", b"z.test", b"web", b"web.internal", b"shop.internal", b"other")
 PATHS = [b"/" + b"/".join(it) for n in range(4) for it in product((b"a", b"z"), repeat=n)]

@@ -4,7 +4,6 @@ import pytest
 
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.routes.callers.headers import ReservedHeaders
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.request_headers import (
@@ -12,6 +11,7 @@ from kvstore.routes.headers.request_headers import (
     forwarded_request_headers,
     forwarded_trailers,
 )
+from kvstore.routes.table.policy import Decision, Policy
 from kvstore.shared.http.request_head import RequestHead
 
 

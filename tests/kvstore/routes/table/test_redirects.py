@@ -3,10 +3,10 @@
 import pytest
 
 from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.routing.redirects import https_redirect
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.redirects import https_redirect
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.routing.support import status_of, table_of
+from tests.kvstore.routes.table.support import status_of, table_of
 
 PAGE = "Accept: text/html,application/xhtml+xml"
 TABLE = table_of(

@@ -4,8 +4,8 @@ from string import punctuation
 from typing import Final
 from urllib.parse import quote_from_bytes
 
-from kvstore.gateway.routing.matchers import host_of
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.matchers import host_of
 from kvstore.shared.http.request_head import RequestHead
 
 _HTTPS_PORT: Final = 443

@@ -8,8 +8,8 @@ from kvstore.errors import ConfigError
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.explain import as_text, explain
-from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
+from tests.kvstore.routes.table.support import ALLOW, status_of, table_of
 
 APP = "https://app.test"
 ORIGIN = f"Origin: {APP}"

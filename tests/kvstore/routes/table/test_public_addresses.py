@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
+from tests.kvstore.routes.table.support import ALLOW, status_of, table_of
 
 ADMIN = f"host: a.test\npath: /admin/*\nservice: web\n{ALLOW}"
 

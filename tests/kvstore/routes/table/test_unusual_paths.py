@@ -3,11 +3,11 @@
 import pytest
 
 from kvstore.gateway.config.route_parser import read_route
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
+from tests.kvstore.routes.table.support import ALLOW, status_of, table_of
 
 ROUTES = {
     "site": b"path: /site/*\nservice: web",

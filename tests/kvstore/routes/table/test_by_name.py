@@ -11,11 +11,11 @@ from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.plan import plan_lines
-from kvstore.gateway.routing.availability import timeout_error
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.services.instances import ServiceInstance
-from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
+from kvstore.routes.table.availability import timeout_error
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import RoutingTable
+from tests.kvstore.routes.table.support import ALLOW, status_of, table_of
 
 CALLS = "service: web\nby_name: true\n"
 ADMIN = f"path: /admin/*\nservice: web\n{ALLOW}"

@@ -11,13 +11,6 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from kvstore.gateway.routing.access import NOBODY, AccessIndex
-from kvstore.gateway.routing.availability import unavailable_error
-from kvstore.gateway.routing.cors import preflight_error, preflight_of
-from kvstore.gateway.routing.matchers import PERCENT, cookie_of, has_fields, host_of, shown
-from kvstore.gateway.routing.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
-from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
-from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
 from kvstore.routes.callers.auth_service import (
     CREDENTIAL_HEADERS,
     AuthService,
@@ -38,6 +31,13 @@ from kvstore.routes.path_normalization import (
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance
+from kvstore.routes.table.access import NOBODY, AccessIndex
+from kvstore.routes.table.availability import unavailable_error
+from kvstore.routes.table.cors import preflight_error, preflight_of
+from kvstore.routes.table.matchers import PERCENT, cookie_of, has_fields, host_of, shown
+from kvstore.routes.table.policy import EVERY_CONSUMER, Decision, Policy, Rules, Versions
+from kvstore.routes.table.redirects import is_navigation, slash_redirect
+from kvstore.routes.table.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
 from kvstore.shared.http.request_head import RequestHead
 
 _BY_NAME: Final = Policy()

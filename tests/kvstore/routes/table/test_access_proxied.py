@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head, named_consumer
 from kvstore.gateway.explain import explain
-from kvstore.gateway.routing.policy import Rules
-from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
+from kvstore.routes.table.policy import Rules
+from kvstore.routes.table.routes import GatewayRoute
 from tests.kvstore.gateway.auth.delegated import EMPTY, apply, register
 from tests.kvstore.gateway.messages import Message, encode
 from tests.kvstore.gateway.support import (

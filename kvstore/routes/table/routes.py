@@ -4,8 +4,9 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from kvstore.gateway.routing.cors import Preflight
-from kvstore.gateway.routing.matchers import (
+from kvstore.routes.path_normalization import escaped
+from kvstore.routes.table.cors import Preflight
+from kvstore.routes.table.matchers import (
     PATH_PARTS_MAX,
     PERCENT,
     Conditions,
@@ -13,8 +14,7 @@ from kvstore.gateway.routing.matchers import (
     PathPattern,
     folded,
 )
-from kvstore.gateway.routing.policy import Policy
-from kvstore.routes.path_normalization import escaped
+from kvstore.routes.table.policy import Policy
 from kvstore.shared.http.request_head import RequestHead
 
 

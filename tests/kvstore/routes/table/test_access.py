@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.routing.access import Scope
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.path_normalization import parts_of
+from kvstore.routes.table.access import Scope
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with
-from tests.kvstore.gateway.routing.support import ROUTES, named_table, status_of, table_of
+from tests.kvstore.routes.table.support import ROUTES, named_table, status_of, table_of
 
 
 def required(table: RoutingTable, request: str) -> str:

@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.routing.matchers import shown
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.matchers import shown
 from kvstore.shared.http.request_head import RequestHead
 
 ANY_ORIGIN: Final = b"*"

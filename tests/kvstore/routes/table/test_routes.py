@@ -2,12 +2,12 @@
 
 import pytest
 
-from kvstore.gateway.routing.matchers import Conditions, Fields, read_path
-from kvstore.gateway.routing.policy import Decision, Policy, RateLimit, Rules
-from kvstore.gateway.routing.routes import GatewayRoute, RouteTarget
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.matchers import Conditions, Fields, read_path
+from kvstore.routes.table.policy import Decision, Policy, RateLimit, Rules
+from kvstore.routes.table.routes import GatewayRoute, RouteTarget
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.routing.policy import Decision
+from kvstore.routes.table.policy import Decision
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.routing.support import ALLOW, status_of, table_of
+from tests.kvstore.routes.table.support import ALLOW, status_of, table_of
 
 TABLE = table_of(
     site="service: web\nencoded_slashes: keep",

@@ -1,8 +1,8 @@
 """Routing tables built from route documents."""
 
 from kvstore.gateway.dry_run import build_request_head, build_table
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.table.table import RoutingTable
 
 ALLOW = "allow: {groups: [staff]}"
 _ADMINS, _PARTNERS = "allow: {groups: [admins]}", "allow: {groups: [partners]}"

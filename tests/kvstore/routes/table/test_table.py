@@ -5,11 +5,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.routing.policy import Decision
-from kvstore.gateway.routing.table import RoutingTable
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services import catalog
 from kvstore.routes.services.instances import read_instance
+from kvstore.routes.table.policy import Decision
+from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 
 

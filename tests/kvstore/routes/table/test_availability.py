@@ -5,8 +5,8 @@ import pytest
 from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.routing.availability import has_instance
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.table.availability import has_instance
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.messages import Message, call
 from tests.kvstore.gateway.support import gateway

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
-from kvstore.gateway.routing.routes import RouteTarget
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.catalog import KnownServices
+from kvstore.routes.table.routes import RouteTarget
 from kvstore.util.version_order import version_order
 
 _VERSIONS_MAX: Final = 5

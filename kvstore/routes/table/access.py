@@ -19,10 +19,10 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.routing.matchers import PERCENT, PathPattern, folded
-from kvstore.gateway.routing.policy import Rules
-from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes
 from kvstore.routes.path_normalization import parts_of, slash_spellings, with_slashes
+from kvstore.routes.table.matchers import PERCENT, PathPattern, folded
+from kvstore.routes.table.policy import Rules
+from kvstore.routes.table.routes import GatewayRoute, InvalidRoute, Routes
 
 NOBODY: Final = Rules()
 """The ``allow`` of an invalid route."""

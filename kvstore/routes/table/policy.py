@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.routing.cors import Cors
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.cors import Cors
 
 EVERY_CONSUMER: Final = "*"
 
