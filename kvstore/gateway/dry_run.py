@@ -13,11 +13,6 @@ import msgspec
 
 from kvstore.client.recipes.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.document_types import validation_error
-from kvstore.gateway.config.invalid_routes import scan_route
-from kvstore.gateway.config.last_known_good import last_valid_value
-from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
-from kvstore.gateway.config.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.gateway.reach.inheritance import inherited_rules
@@ -27,6 +22,11 @@ from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.parsing.document_types import validation_error
+from kvstore.routes.parsing.invalid_routes import scan_route
+from kvstore.routes.parsing.last_known_good import last_valid_value
+from kvstore.routes.parsing.route_parser import ROUTES, changed_routes, read_route
+from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.routes.services.instances import SERVICES, read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts
 from kvstore.routes.table.matchers import shown
@@ -38,7 +38,7 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 
 if TYPE_CHECKING:
-    from kvstore.gateway.config.last_known_good import Versions
+    from kvstore.routes.parsing.last_known_good import Versions
 
 type Stored = dict[bytes, bytes]
 type AuthResult = Consumer | GatewayError | None

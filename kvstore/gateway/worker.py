@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.gateway.active_documents import ActiveDocuments
 from kvstore.gateway.admin_server import AdminServer, closing_response, inherited_counts
-from kvstore.gateway.config.active_documents import ActiveDocuments
-from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.host_names import expire_host_names
 from kvstore.gateway.discovery.short_hosts import ShortHosts
@@ -46,6 +45,7 @@ from kvstore.routes.callers.consumer import CONSUMERS
 from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Networks
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.services.instances import (
     SERVICES,
     InvalidInstance,

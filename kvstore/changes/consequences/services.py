@@ -6,7 +6,7 @@ from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.gateway_documents import routing_table
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import prefix_end
-from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.services.instances import (
     SERVICES,
     ServiceInstance,

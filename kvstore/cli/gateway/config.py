@@ -31,7 +31,7 @@ from kvstore.client import Client, KvError, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.gateway.config.document_types import (
+from kvstore.routes.parsing.document_types import (
     READERS,
     SUFFIXES,
     check,
@@ -39,7 +39,7 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types import BatchRequest, ChangeRequest, Compare, NoticeKind
 from kvstore.util.quoting import counted, escape_text

@@ -13,10 +13,10 @@ from kvstore.cli.common.text_type import Text
 from kvstore.cli.gateway.config import SIMPLE, wait_option, wait_until_applied
 from kvstore.cli.gateway.permissions import read_document, writing
 from kvstore.client import Client, ConflictError, Store
-from kvstore.gateway.config.consumer_editor import new_consumer, with_key
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.routes.callers.consumer import CONSUMERS, read_consumer
 from kvstore.routes.callers.passwords import hash_of_password
+from kvstore.routes.parsing.consumer_editor import new_consumer, with_key
 from kvstore.util.text_encoding import decode_stored
 
 _EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"

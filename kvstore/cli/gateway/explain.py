@@ -13,7 +13,6 @@ from kvstore.client import Client, Store
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import GATEWAYS, gateways
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.document_types import READERS
 from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.gateway.dry_run import (
     AuthResult,
@@ -30,6 +29,7 @@ from kvstore.gateway.dry_run import (
 from kvstore.gateway.explain import as_text
 from kvstore.routes.callers.authenticator import KeyRefresh
 from kvstore.routes.callers.passwords import PasswordCheck
+from kvstore.routes.parsing.document_types import READERS
 from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock

@@ -10,8 +10,8 @@ from kvstore.client import Item, KvError, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import Pages, range_of
 from kvstore.errors import ErrorKind
-from kvstore.gateway.config.document_types import READERS
-from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.routes.parsing.document_types import READERS
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.tools.common.readable import readable_ranges
 from kvstore.types.health_rule import SERVICES
 from kvstore.util.quoting import escape_text

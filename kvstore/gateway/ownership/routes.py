@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.ownership.writer import Writer
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import PathPattern
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute

@@ -8,8 +8,8 @@ import secrets
 
 import msgspec
 
-from kvstore.gateway.config.consumer_editor import new_consumer, with_key
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
+from kvstore.routes.parsing.consumer_editor import new_consumer, with_key
 from kvstore.util.text_encoding import decode_stored
 
 

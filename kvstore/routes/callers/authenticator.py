@@ -24,7 +24,6 @@ from zlib import crc32
 
 import msgspec
 
-from kvstore.gateway.sections import lenient_text
 from kvstore.routes.callers.api_keys import PREFIX, digest
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.claim_headers import claim_fields
@@ -37,6 +36,7 @@ from kvstore.routes.callers.passwords import (
     PasswordCheck,
 )
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.parsing.sections import lenient_text
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet

@@ -19,11 +19,11 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.sections import Section, reading
 from kvstore.routes.callers.api_keys import ApiKey, read_keys
 from kvstore.routes.callers.certificates import read_certificates
 from kvstore.routes.callers.headers import Fields, as_lines, consumer_fields
 from kvstore.routes.callers.passwords import hash_error
+from kvstore.routes.parsing.sections import Section, reading
 from kvstore.types import prefixes
 
 CONSUMERS: Final = prefixes.CONSUMERS.decode()

@@ -10,9 +10,9 @@ from kvstore.client import Client, Store
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import Gateway, gateways
 from kvstore.errors import ErrorKind
-from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.dry_run import apply_fallbacks, build_table, document_errors
 from kvstore.health.models import MemberHealth
+from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.upgrade.findings import Unchecked, shell_word
 from kvstore.types import calls

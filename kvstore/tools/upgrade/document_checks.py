@@ -6,14 +6,14 @@ They never quote a parser's error, which may quote a credential.
 from collections.abc import Iterator
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.document_types import GATEWAY
-from kvstore.gateway.config.route_parser import ROUTES
-from kvstore.gateway.config.stored_issuers import valid_issuers, void_grants
 from kvstore.gateway.dry_run import document_errors
-from kvstore.gateway.sections import reading
 from kvstore.routes.callers.auth_service import is_auth_service
 from kvstore.routes.callers.consumer import CONSUMERS
 from kvstore.routes.callers.issuers import ISSUERS
+from kvstore.routes.parsing.document_types import GATEWAY
+from kvstore.routes.parsing.route_parser import ROUTES
+from kvstore.routes.parsing.sections import reading
+from kvstore.routes.parsing.stored_issuers import valid_issuers, void_grants
 from kvstore.routes.table.policy import EVERY_CONSUMER
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.public_issuers import is_public

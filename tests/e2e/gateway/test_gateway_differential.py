@@ -13,7 +13,7 @@ from urllib.parse import unquote_to_bytes
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
+from kvstore.routes.parsing.route_parser import read_route
 from tests.e2e.nginx import NEEDS_NGINX, Proxy
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call_http1
 from tests.kvstore.gateway.support import gateway

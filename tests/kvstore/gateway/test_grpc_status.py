@@ -10,9 +10,9 @@ import grpc.aio
 import pytest
 from msgspec.structs import replace
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.grpc_status import has_expired
 from kvstore.gateway.proxy import dispatcher, relay, request_queue, retries
+from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 from tests.support.grpc_instance import MIB, GrpcInstance
 from tests.support.waiting import until

@@ -6,9 +6,9 @@ from base64 import b64encode
 import pytest
 
 from kvstore.gateway import consumer_registry
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.routes.callers.passwords import hash_of_password
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.util.password_gate import PasswordGate
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
 

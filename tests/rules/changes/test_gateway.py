@@ -11,8 +11,8 @@ from kvstore.changes.client import run_change
 from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
-from kvstore.gateway.config import route_parser
-from kvstore.gateway.sections import reading
+from kvstore.routes.parsing import route_parser
+from kvstore.routes.parsing.sections import reading
 from kvstore.types import calls
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.gateway.config.invalid_routes import scan_route
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.ownership.consumers import consumer_objection
 from kvstore.gateway.ownership.routes import RouteOwnership
 from kvstore.gateway.ownership.writer import Writer
 from kvstore.member.rpc.ownership.addresses import service_of
 from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
+from kvstore.routes.parsing.invalid_routes import scan_route
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
 from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.quoting import escape_text

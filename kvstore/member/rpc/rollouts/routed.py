@@ -83,7 +83,7 @@ def _parse(records: list[t.KeyValue], known: _Targets) -> _Targets:
 
 def _targets_of(text: bytes) -> frozenset[_Target]:
     # Most members never need the gateway's parsers, which are slow to import.
-    from kvstore.gateway.config.route_parser import read_route
+    from kvstore.routes.parsing.route_parser import read_route
 
     try:
         route = read_route("route", text)

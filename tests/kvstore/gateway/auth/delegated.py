@@ -4,7 +4,7 @@ import json
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
-from kvstore.gateway.config.route_parser import read_route
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.messages import Message, RecordingInstance
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Listening, gateway

@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.authenticator import Authenticator
 from kvstore.routes.callers.claim_headers import CLAIM_BYTES_MAX, CLAIM_HEADERS_MAX
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.auth.consumers import KEY
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call

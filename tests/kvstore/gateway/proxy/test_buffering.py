@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import buffering
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, READ_BYTES, SMALL_BYTES_MAX
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call, read_message
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway

@@ -5,10 +5,10 @@ from base64 import b64encode
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import handler
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.certificates import names_of_certificate
+from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
 from tests.kvstore.routes.table.support import ALLOW

@@ -2,11 +2,11 @@
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.relay import INTERIM_RESPONSES_MAX
 from kvstore.gateway.telemetry.access_log import AccessLine, line
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.routes.headers.client_ip import read_networks
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call
 from tests.kvstore.gateway.support import Gateway, gateway

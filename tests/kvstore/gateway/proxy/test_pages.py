@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.headers.client_ip import read_networks
+from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 
 LOCAL, REBOUND = "Host: localhost:8080", "Host: news.example:8080"

@@ -3,9 +3,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import rate_limit
 from kvstore.gateway.proxy.rate_limit import SLOTS_PER_ROW, RateLimits, counted_by, rate_limit_error
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.policy import RateLimit
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.relay import BUFFERED_BYTES_MAX
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 

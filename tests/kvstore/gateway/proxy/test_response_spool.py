@@ -11,10 +11,10 @@ from unittest import mock
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy import buffering
 from kvstore.gateway.proxy.buffering import BufferFile, BufferSpace
 from kvstore.gateway.proxy.response_spool import BLOCK_BYTES, SPOOL_BYTES_MIN, ResponseSpool
+from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.messages import Message, RecordingInstance, read_message
 from tests.kvstore.gateway.support import Gateway, Reader, gateway
 from tests.support.waiting import until

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.load_balancer import RESTING
 from kvstore.gateway.proxy.resting import CLIENTS_MAX, DELAY_SECONDS_MAX, ERRORS_MIN
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.telemetry.instance_traffic import REFERENCE_SECONDS
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.policy import Decision, Policy
 from kvstore.routes.table.table import RoutingTable

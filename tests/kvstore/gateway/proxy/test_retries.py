@@ -4,9 +4,9 @@ import socket
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.retries import REFUSALS_MAX, REPLAY_BYTES_MAX
 from kvstore.gateway.proxy.retry_budget import FORGET_SECONDS, RETRY_BURST, RETRY_SHARE
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.shared.http.client import IDLE_SECONDS_SAFE
 from tests.kvstore.gateway.messages import (

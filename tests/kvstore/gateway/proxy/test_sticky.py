@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.headers.client_ip import read_networks
+from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
 
 

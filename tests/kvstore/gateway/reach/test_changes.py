@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.reach import closings, openings, prober
 from kvstore.gateway.reach.change import RouteChange
 from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, routes_without_login
@@ -16,6 +15,7 @@ from kvstore.gateway.reach.openings import find_openings
 from kvstore.gateway.reach.plan import plan_lines
 from kvstore.gateway.reach.samples import common_requests
 from kvstore.routes.callers.auth_service import AuthService
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with

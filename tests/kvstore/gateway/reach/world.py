@@ -5,8 +5,8 @@ import random
 from itertools import product
 from typing import NamedTuple
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.policy import Decision
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable

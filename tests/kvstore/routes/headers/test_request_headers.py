@@ -2,7 +2,6 @@ import re
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_request_head
 from kvstore.routes.callers.headers import ReservedHeaders
 from kvstore.routes.errors import GatewayError
@@ -11,6 +10,7 @@ from kvstore.routes.headers.request_headers import (
     forwarded_request_headers,
     forwarded_trailers,
 )
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.policy import Decision, Policy
 from kvstore.shared.http.request_head import RequestHead
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.dry_run import build_table
 from kvstore.gateway.explain import as_text, explain
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.availability import has_instance
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.messages import Message, call

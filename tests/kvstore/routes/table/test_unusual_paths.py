@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvstore.gateway.config.route_parser import read_route
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead

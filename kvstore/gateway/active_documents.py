@@ -14,17 +14,17 @@ import msgspec
 
 from kvstore.client import KvError
 from kvstore.client.lowlevel import jittered
-from kvstore.gateway.config.document_types import READERS, name_of, validation_error
-from kvstore.gateway.config.invalid_routes import scan_route
-from kvstore.gateway.config.last_known_good import keeps_last_valid, search_history
-from kvstore.gateway.config.route_parser import ROUTES, changed_routes
+from kvstore.routes.parsing.document_types import READERS, name_of, validation_error
+from kvstore.routes.parsing.invalid_routes import scan_route
+from kvstore.routes.parsing.last_known_good import keeps_last_valid, search_history
+from kvstore.routes.parsing.route_parser import ROUTES, changed_routes
 
 if TYPE_CHECKING:
     from kvstore.client import Item
-    from kvstore.gateway.config.last_known_good import Versions
     from kvstore.gateway.consumer_registry import ConsumerRegistry
     from kvstore.gateway.proxy.handler import Proxy
     from kvstore.gateway.shared_memory import SharedBuffer
+    from kvstore.routes.parsing.last_known_good import Versions
 
 log = logging.getLogger("kvstore.gateway")
 

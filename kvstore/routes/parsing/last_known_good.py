@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
-from kvstore.gateway.config.document_types import validation_error
-from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.routes.parsing.document_types import validation_error
+from kvstore.routes.parsing.route_parser import ROUTES
 
 if TYPE_CHECKING:
     from kvstore.client import Item

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.consumer_editor import new_consumer, with_key
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
 from kvstore.routes.callers.consumer import read_consumer
 from kvstore.routes.callers.passwords import hash_of_password
+from kvstore.routes.parsing.consumer_editor import new_consumer, with_key
 
 HASH = hash_of_key(new_key(b"a" * RANDOM_BYTES))
 OTHER = hash_of_key(new_key(b"b" * RANDOM_BYTES))

@@ -15,15 +15,15 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.condition_parser import (
+from kvstore.routes.callers.headers import ALWAYS_SET, is_claim_header
+from kvstore.routes.parsing.condition_parser import (
     FIELD_NAME,
     read_conditions,
     read_fields,
     read_methods,
 )
-from kvstore.gateway.config.response_parser import read_response_policy
-from kvstore.gateway.sections import Section, reading
-from kvstore.routes.callers.headers import ALWAYS_SET, is_claim_header
+from kvstore.routes.parsing.response_parser import read_response_policy
+from kvstore.routes.parsing.sections import Section, reading
 from kvstore.routes.path_normalization import ENCODED_SLASH
 from kvstore.routes.services.instances import WEIGHT_MAX
 from kvstore.routes.table.matchers import Fields, PathPattern, read_path

@@ -8,9 +8,9 @@ from pathlib import PurePath
 from typing import Final
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.route_parser import ROUTES, read_route
 from kvstore.routes.callers.consumer import CONSUMERS, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.parsing.route_parser import ROUTES, read_route
 from kvstore.types import prefixes
 
 GATEWAY: Final = prefixes.GATEWAY.decode()

@@ -4,8 +4,8 @@ import difflib
 import re
 from typing import Final
 
-from kvstore.gateway.sections import Section
 from kvstore.routes.callers.headers import CONSUMER, GROUPS
+from kvstore.routes.parsing.sections import Section
 from kvstore.routes.table.matchers import METHODS, Conditions, Fields, read_path
 
 HOST: Final = re.compile(r"(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\]")

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.route_parser import changed_routes, read_route
+from kvstore.routes.parsing.route_parser import changed_routes, read_route
 from kvstore.routes.table.policy import (
     IDEMPOTENT_METHODS,
     RateLimit,

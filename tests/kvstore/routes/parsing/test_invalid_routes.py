@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.config.document_types import validation_error
-from kvstore.gateway.config.invalid_routes import PATHS_MAX, scan_route
 from kvstore.gateway.dry_run import build_request_head, build_table
 from kvstore.gateway.explain import explain
-from kvstore.gateway.sections import lenient_text
+from kvstore.routes.parsing.document_types import validation_error
+from kvstore.routes.parsing.invalid_routes import PATHS_MAX, scan_route
+from kvstore.routes.parsing.sections import lenient_text
 
 KEY = b"gateway/routes/admin"
 VALID = {

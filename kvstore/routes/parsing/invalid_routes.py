@@ -17,9 +17,9 @@ from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-from kvstore.gateway.config.condition_parser import HOST
-from kvstore.gateway.config.route_parser import FIELDS
-from kvstore.gateway.sections import lenient_text
+from kvstore.routes.parsing.condition_parser import HOST
+from kvstore.routes.parsing.route_parser import FIELDS
+from kvstore.routes.parsing.sections import lenient_text
 from kvstore.routes.table.matchers import Conditions, PathPattern, read_path
 from kvstore.routes.table.routes import InvalidRoute
 

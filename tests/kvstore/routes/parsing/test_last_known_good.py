@@ -1,7 +1,7 @@
 """Lookup of a document's last valid version."""
 
 from kvstore.client import AsyncStore
-from kvstore.gateway.config.last_known_good import last_valid_value
+from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.testing import MemoryServer
 
 

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.config.document_types import validation_error
 from kvstore.routes.callers.auth_service import AuthService, InvalidAuthService, scan_auth_services
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.parsing.document_types import validation_error
 from kvstore.shared.issuers.issuer import Issuer
 
 
