@@ -14,8 +14,6 @@ import msgspec
 from kvstore.client.recipes.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
 from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
-from kvstore.gateway.reach.conflicts import route_conflicts
-from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh
 from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
@@ -27,6 +25,8 @@ from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.routes.parsing.route_parser import ROUTES, changed_routes, read_route
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
+from kvstore.routes.reach.conflicts import route_conflicts
+from kvstore.routes.reach.inheritance import inherited_rules
 from kvstore.routes.services.instances import SERVICES, read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts
 from kvstore.routes.table.matchers import shown

@@ -10,7 +10,6 @@ from typing import Final
 import msgspec
 
 from kvstore.client.recipes.registry import TCP
-from kvstore.gateway.reach.conflicts import route_conflicts
 from kvstore.routes.callers.auth_service import AuthService, several_services_error
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.callers.headers import ReservedHeaders
@@ -19,6 +18,7 @@ from kvstore.routes.headers.request_headers import forwarded_request_headers
 from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.routes.headers.response_headers import HeaderEdits
 from kvstore.routes.path_normalization import PathError, parts_of, split_target
+from kvstore.routes.reach.conflicts import route_conflicts
 from kvstore.routes.services.instances import (
     SERVICES,
     InvalidInstance,

@@ -21,8 +21,6 @@ from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
 from kvstore.gateway.dry_run import build_table
-from kvstore.gateway.reach.conflicts import unused_messages, unused_routes
-from kvstore.gateway.reach.plan import plan_lines
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
@@ -30,6 +28,8 @@ from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.last_known_good import search_history
 from kvstore.routes.parsing.route_parser import ROUTES, changed_routes
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
+from kvstore.routes.reach.conflicts import unused_messages, unused_routes
+from kvstore.routes.reach.plan import plan_lines
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import SERVICES
 from kvstore.routes.table.availability import has_instance, unavailable_error

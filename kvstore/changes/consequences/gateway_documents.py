@@ -10,13 +10,13 @@ from kvstore.changes.consequences.reader import Reader
 from kvstore.client import Item, KvError, prefix_end
 from kvstore.client.models import item_of
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.gateway.reach.change import RouteChange
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.routes.parsing.route_parser import ROUTES, read_route
 from kvstore.routes.parsing.stored_issuers import valid_auth_services
+from kvstore.routes.reach.change import RouteChange
 from kvstore.routes.services.instances import SERVICES
 from kvstore.routes.table.routes import GatewayRoute, Routes
 from kvstore.routes.table.table import RoutingTable

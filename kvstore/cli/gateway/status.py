@@ -25,12 +25,12 @@ from kvstore.client.recipes.gateway_status import (
 )
 from kvstore.client.recipes.registry import Lookup
 from kvstore.errors import ErrorKind
-from kvstore.gateway.reach.inheritance import inherited_rules
 from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.parsing.document_types import READERS, name_of, validation_error
 from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.routes.parsing.route_parser import ANYONE, ROUTES, changed_routes
 from kvstore.routes.parsing.stored_issuers import void_grants
+from kvstore.routes.reach.inheritance import inherited_rules
 from kvstore.routes.services.instances import (
     SERVICES,
     InvalidInstance,

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch
-from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import Entrance, Sample
 from kvstore.routes.parsing.route_parser import ANYONE, ROUTES
+from kvstore.routes.reach.inheritance import SOURCES_MAX, InheritanceSearch
+from kvstore.routes.reach.prober import Prober
+from kvstore.routes.reach.samples import Entrance, Sample
 from kvstore.routes.services.instances import SERVICES, ServiceInstance, read_instance
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import is_identity_header, shown

@@ -16,7 +16,7 @@ from kvstore.routes.path_normalization import parts_of
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.policy import Decision
 from kvstore.routes.table.table import RoutingTable
-from tests.kvstore.gateway.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with
+from tests.kvstore.routes.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with
 from tests.kvstore.routes.table.support import ROUTES, named_table, status_of, table_of
 
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from kvstore.errors import ConfigError
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import as_text, explain
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.plan import plan_lines
 from kvstore.routes.parsing.route_parser import read_route
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.plan import plan_lines
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.availability import timeout_error
 from kvstore.routes.table.policy import Decision

@@ -7,18 +7,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.reach import closings, openings, prober
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.closings import closed_exceptions, closed_routes, routes_without_login
-from kvstore.gateway.reach.inheritance import Inheritance, inherited_rules
-from kvstore.gateway.reach.openings import find_openings
-from kvstore.gateway.reach.plan import plan_lines
-from kvstore.gateway.reach.samples import common_requests
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.parsing.route_parser import read_route
+from kvstore.routes.reach import closings, openings, prober
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
+from kvstore.routes.reach.inheritance import Inheritance, inherited_rules
+from kvstore.routes.reach.openings import find_openings
+from kvstore.routes.reach.plan import plan_lines
+from kvstore.routes.reach.samples import common_requests
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
-from tests.kvstore.gateway.reach.world import REQUESTS, outcome, random_route, table_with
+from tests.kvstore.routes.reach.world import REQUESTS, outcome, random_route, table_with
 from tests.kvstore.routes.table.support import ROUTES, named_table, table_of
 
 

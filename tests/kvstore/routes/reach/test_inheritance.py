@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.reach.inheritance import SOURCES_MAX, inherited_rules
+from kvstore.routes.reach.inheritance import SOURCES_MAX, inherited_rules
 from kvstore.routes.table.policy import Decision
-from tests.kvstore.gateway.reach.world import REQUESTS, random_route, table_with
+from tests.kvstore.routes.reach.world import REQUESTS, random_route, table_with
 from tests.kvstore.routes.table.support import named_table, table_of
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.entrances import Entrances
-from kvstore.gateway.reach.inheritance import whole_rules
-from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import Sample, common_requests
 from kvstore.routes.parsing.route_parser import ANYONE, allow_text
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.entrances import Entrances
+from kvstore.routes.reach.inheritance import whole_rules
+from kvstore.routes.reach.prober import Prober
+from kvstore.routes.reach.samples import Sample, common_requests
 from kvstore.routes.table.routes import GatewayRoute
 
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from kvstore.gateway.reach.path_index import PathIndex
-from kvstore.gateway.reach.samples import ANY, Entrance, calls_by_name, entrances_of
+from kvstore.routes.reach.path_index import PathIndex
+from kvstore.routes.reach.samples import ANY, Entrance, calls_by_name, entrances_of
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import Conditions
 from kvstore.routes.table.table import RoutingTable

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import NamedTuple
 
-from kvstore.gateway.reach.samples import Sample
+from kvstore.routes.reach.samples import Sample
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import SERVICES, ServiceInstance
 from kvstore.routes.table.matchers import shown

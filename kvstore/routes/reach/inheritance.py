@@ -4,9 +4,9 @@ from collections.abc import Iterator, Set
 from itertools import islice
 from typing import Final, NamedTuple
 
-from kvstore.gateway.reach.path_index import PathIndex
-from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
+from kvstore.routes.reach.path_index import PathIndex
+from kvstore.routes.reach.prober import Prober
+from kvstore.routes.reach.samples import Sample, common_requests, entrances_of
 from kvstore.routes.table.access import Rule, Scope
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.reach.path_index import PathIndex
-from kvstore.gateway.reach.samples import common_paths
+from kvstore.routes.reach.path_index import PathIndex
+from kvstore.routes.reach.samples import common_paths
 from kvstore.routes.table.matchers import PathPattern
 
 PARTS = st.lists(st.sampled_from([b"a", b"b", None]), max_size=3).map(tuple)

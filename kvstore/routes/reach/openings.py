@@ -14,17 +14,17 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.entrances import Entrances
-from kvstore.gateway.reach.inheritance import InheritanceSearch
-from kvstore.gateway.reach.prober import Access, Prober
-from kvstore.gateway.reach.samples import (
+from kvstore.routes.path_normalization import parts_of
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.entrances import Entrances
+from kvstore.routes.reach.inheritance import InheritanceSearch
+from kvstore.routes.reach.prober import Access, Prober
+from kvstore.routes.reach.samples import (
     Sample,
     calls_by_name,
     common_requests,
     entrances_of,
 )
-from kvstore.routes.path_normalization import parts_of
 from kvstore.routes.table.access import NOBODY, Scope, access_source
 from kvstore.routes.table.policy import Rules
 from kvstore.routes.table.routes import GatewayRoute

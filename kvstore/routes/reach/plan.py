@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.inheritance import SOURCES_MAX, InheritanceSearch, whole_rules
-from kvstore.gateway.reach.prober import Access
-from kvstore.gateway.reach.samples import Sample, common_requests, entrances_of
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.inheritance import SOURCES_MAX, InheritanceSearch, whole_rules
+from kvstore.routes.reach.prober import Access
+from kvstore.routes.reach.samples import Sample, common_requests, entrances_of
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.util.quoting import counted, noun_with_names
 

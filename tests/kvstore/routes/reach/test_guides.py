@@ -4,13 +4,13 @@ import re
 from itertools import product
 from pathlib import Path
 
-from kvstore.gateway.reach.change import RouteChange
-from kvstore.gateway.reach.closings import closed_routes
-from kvstore.gateway.reach.conflicts import route_conflicts
-from kvstore.gateway.reach.openings import find_openings
-from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import Sample
 from kvstore.routes.parsing.route_parser import read_route
+from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.reach.closings import closed_routes
+from kvstore.routes.reach.conflicts import route_conflicts
+from kvstore.routes.reach.openings import find_openings
+from kvstore.routes.reach.prober import Prober
+from kvstore.routes.reach.samples import Sample
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 

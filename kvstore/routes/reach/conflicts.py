@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.reach.prober import Prober
-from kvstore.gateway.reach.samples import common_requests, entrances_of
+from kvstore.routes.reach.prober import Prober
+from kvstore.routes.reach.samples import common_requests, entrances_of
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 from kvstore.util.quoting import noun_with_names

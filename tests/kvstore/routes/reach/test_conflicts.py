@@ -4,7 +4,7 @@ import pytest
 
 from kvstore.gateway.dry_run import build_request_head, describe_routes
 from kvstore.gateway.explain import explain
-from kvstore.gateway.reach import conflicts
+from kvstore.routes.reach import conflicts
 from tests.kvstore.routes.table.support import ALLOW, table_of
 
 NEVER = "route b can never apply"

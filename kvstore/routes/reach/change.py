@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from kvstore.gateway.reach.prober import Prober
+from kvstore.routes.reach.prober import Prober
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 
