@@ -6,8 +6,8 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.client import Client, prefix_end
-from kvstore.gateway.ownership.routes import unregistrable_targets
-from kvstore.gateway.ownership.writer import Writer
+from kvstore.routes.ownership.routes import unregistrable_targets
+from kvstore.routes.ownership.writer import Writer
 from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.shared.issuers.public_issuers import customer_claims, void_mappings
 from kvstore.store.auth.ranges import Coverage

@@ -1,6 +1,6 @@
 """The checks that keep a user's routes, consumers and instances from affecting another team's.
 
-The rules are in ``kvstore/gateway/ownership/``. They need the gateway's parsers, so the state
+The rules are in ``kvstore/routes/ownership/``. They need the gateway's parsers, so the state
 machine does not apply them. The member that receives a write catches up, checks the write against
 its own state, and then proposes it. Two concurrent writes can therefore claim one free host.
 """

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from kvstore import types as t
-from kvstore.gateway.ownership.instances import canonical_address
+from kvstore.routes.ownership.instances import canonical_address
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.types.prefixes import SERVICES

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.gateway.ownership.consumers import consumer_objection
-from kvstore.gateway.ownership.routes import RouteOwnership
-from kvstore.gateway.ownership.writer import Writer
 from kvstore.member.rpc.ownership.addresses import service_of
 from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
+from kvstore.routes.ownership.consumers import consumer_objection
+from kvstore.routes.ownership.routes import RouteOwnership
+from kvstore.routes.ownership.writer import Writer
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.gateway.ownership.instances import canonical_address, is_alias
-from kvstore.gateway.ownership.writer import Writer
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
 from kvstore.member.rpc.ownership.addresses import AddressIndex, service_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
+from kvstore.routes.ownership.instances import canonical_address, is_alias
+from kvstore.routes.ownership.writer import Writer
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.authorize import write_coverage

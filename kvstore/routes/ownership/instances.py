@@ -7,7 +7,7 @@ import socket
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 
-from kvstore.gateway.ownership.writer import Writer
+from kvstore.routes.ownership.writer import Writer
 from kvstore.types.service_instance import stored_address
 
 

@@ -3,8 +3,8 @@
 A change may keep what root has given a consumer, so that its team can still rotate its keys.
 """
 
-from kvstore.gateway.ownership.writer import Writer
 from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument
+from kvstore.routes.ownership.writer import Writer
 
 
 def consumer_objection(

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from kvstore.gateway.ownership.writer import Writer
+from kvstore.routes.ownership.writer import Writer
 from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import PathPattern

@@ -2,11 +2,11 @@
 
 import pytest
 
-from kvstore.gateway.ownership.consumers import consumer_objection
-from kvstore.gateway.ownership.instances import canonical_address, is_alias
-from kvstore.gateway.ownership.routes import RouteOwnership, unregistrable_targets
-from kvstore.gateway.ownership.writer import Writer
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.ownership.consumers import consumer_objection
+from kvstore.routes.ownership.instances import canonical_address, is_alias
+from kvstore.routes.ownership.routes import RouteOwnership, unregistrable_targets
+from kvstore.routes.ownership.writer import Writer
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.store.auth.ranges import Coverage
