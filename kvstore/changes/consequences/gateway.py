@@ -20,10 +20,10 @@ from kvstore.changes.consequences.gateway_documents import (
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
-from kvstore.gateway.dry_run import build_table
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.dry_run import build_table
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.last_known_good import search_history
 from kvstore.routes.parsing.route_parser import ROUTES, changed_routes

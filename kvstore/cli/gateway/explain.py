@@ -14,7 +14,9 @@ from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import GATEWAYS, gateways
 from kvstore.errors import ConfigError
 from kvstore.gateway.consumer_registry import ConsumerRegistry
-from kvstore.gateway.dry_run import (
+from kvstore.routes.callers.authenticator import KeyRefresh
+from kvstore.routes.callers.passwords import PasswordCheck
+from kvstore.routes.dry_run import (
     AuthResult,
     Stored,
     apply_fallbacks,
@@ -26,9 +28,7 @@ from kvstore.gateway.dry_run import (
     named_consumer,
     unhealthy_instances,
 )
-from kvstore.gateway.explain import as_text
-from kvstore.routes.callers.authenticator import KeyRefresh
-from kvstore.routes.callers.passwords import PasswordCheck
+from kvstore.routes.explain import as_text
 from kvstore.routes.parsing.document_types import READERS
 from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.http.request_head import RequestHead

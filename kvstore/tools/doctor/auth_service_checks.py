@@ -20,7 +20,7 @@ def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator
     if not stored:
         return
     # The gateway's parsers are slow to import.
-    from kvstore.gateway.dry_run import build_table
+    from kvstore.routes.dry_run import build_table
     from kvstore.routes.parsing.stored_issuers import void_grants
 
     for name, reason in void_grants(stored).items():

@@ -10,8 +10,8 @@ from kvstore.client import Client, Store
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import Gateway, gateways
 from kvstore.errors import ErrorKind
-from kvstore.gateway.dry_run import apply_fallbacks, build_table, document_errors
 from kvstore.health.models import MemberHealth
+from kvstore.routes.dry_run import apply_fallbacks, build_table, document_errors
 from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.upgrade.findings import Unchecked, shell_word

@@ -6,10 +6,10 @@ They never quote a parser's error, which may quote a credential.
 from collections.abc import Iterator
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.dry_run import document_errors
 from kvstore.routes.callers.auth_service import is_auth_service
 from kvstore.routes.callers.consumer import CONSUMERS
 from kvstore.routes.callers.issuers import ISSUERS
+from kvstore.routes.dry_run import document_errors
 from kvstore.routes.parsing.document_types import GATEWAY
 from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.parsing.sections import reading

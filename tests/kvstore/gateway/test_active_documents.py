@@ -8,11 +8,11 @@ import pytest
 from kvstore.client import AsyncStore, Item
 from kvstore.errors import Code, KvError
 from kvstore.gateway import active_documents
-from kvstore.gateway.dry_run import build_request_head
 from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.gateway.worker import Worker
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.dry_run import build_request_head
 from kvstore.routes.parsing.last_known_good import VERSIONS_MAX
 from tests.kvstore.gateway.workers import Gateways, running_gateways
 

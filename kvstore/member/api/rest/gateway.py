@@ -188,7 +188,7 @@ class RestGateway(Handlers):
         try:
             async with self._lock:
                 # Nodes rarely need this module. Importing it on the loop would block requests.
-                await asyncio.to_thread(import_module, "kvstore.gateway.dry_run")
+                await asyncio.to_thread(import_module, "kvstore.routes.dry_run")
                 body = await response
         except ConfigError as error:
             raise bad_request(str(error)) from error
@@ -198,7 +198,7 @@ class RestGateway(Handlers):
         return json_response(body)
 
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
-        from kvstore.gateway.dry_run import describe_issuers, describe_routes
+        from kvstore.routes.dry_run import describe_issuers, describe_routes
 
         stored, revision, partial, hidden = await self._stored((ROUTES, _ISSUERS), 0, caller)
         if ROUTES in hidden:
@@ -215,7 +215,7 @@ class RestGateway(Handlers):
     async def _explain(
         self, query: GatewayExplainRequest, caller: CallContext
     ) -> GatewayExplanation:
-        from kvstore.gateway import dry_run
+        from kvstore.routes import dry_run
         from kvstore.shared.http.tls.server import wall_clock
 
         head = dry_run.build_request_head(query.method, query.url, query.headers)

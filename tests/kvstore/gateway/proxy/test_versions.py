@@ -6,10 +6,10 @@ from collections import Counter
 import pytest
 
 from kvstore import types as t
-from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.explain import explain
 from kvstore.gateway.proxy.load_balancer import EJECTION_SECONDS, FAILURES_MAX
 from kvstore.gateway.proxy.retries import Attempts
+from kvstore.routes.dry_run import build_request_head
+from kvstore.routes.explain import explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.policy import Decision

@@ -2,8 +2,8 @@ import re
 
 import pytest
 
-from kvstore.gateway.dry_run import build_request_head
 from kvstore.routes.callers.headers import ReservedHeaders
+from kvstore.routes.dry_run import build_request_head
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.request_headers import (
     GATEWAYS_MAX,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvstore.gateway.dry_run import build_request_head, describe_routes
-from kvstore.gateway.explain import explain
+from kvstore.routes.dry_run import build_request_head, describe_routes
+from kvstore.routes.explain import explain
 from kvstore.routes.reach import conflicts
 from tests.kvstore.routes.table.support import ALLOW, table_of
 

@@ -1,6 +1,6 @@
 """Routing tables built from route documents."""
 
-from kvstore.gateway.dry_run import build_request_head, build_table
+from kvstore.routes.dry_run import build_request_head, build_table
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.table.table import RoutingTable
 

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.dry_run import build_request_head, describe_routes
-from kvstore.gateway.explain import as_text, explain
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.consumer import Consumer
+from kvstore.routes.dry_run import build_request_head, describe_routes
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.explain import as_text, explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.path_normalization import parts_of
 from kvstore.routes.table.access import Scope

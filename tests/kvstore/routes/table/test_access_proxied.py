@@ -9,9 +9,9 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.gateway.dry_run import build_request_head, named_consumer
-from kvstore.gateway.explain import explain
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
+from kvstore.routes.dry_run import build_request_head, named_consumer
+from kvstore.routes.explain import explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.policy import Rules
 from kvstore.routes.table.routes import GatewayRoute

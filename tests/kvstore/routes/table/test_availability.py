@@ -2,9 +2,9 @@
 
 import pytest
 
-from kvstore.gateway.dry_run import build_table
-from kvstore.gateway.explain import as_text, explain
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.dry_run import build_table
+from kvstore.routes.explain import as_text, explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.availability import has_instance
 from kvstore.shared.http.request_head import RequestHead

@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.dry_run import build_request_head, describe_routes
-from kvstore.gateway.explain import as_text, explain
+from kvstore.routes.dry_run import build_request_head, describe_routes
+from kvstore.routes.explain import as_text, explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.reach.change import RouteChange
 from kvstore.routes.reach.plan import plan_lines

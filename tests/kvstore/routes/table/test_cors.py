@@ -5,8 +5,8 @@ from hashlib import sha256
 import pytest
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.dry_run import build_request_head
-from kvstore.gateway.explain import as_text, explain
+from kvstore.routes.dry_run import build_request_head
+from kvstore.routes.explain import as_text, explain
 from kvstore.routes.parsing.route_parser import read_route
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 from tests.kvstore.routes.table.support import ALLOW, status_of, table_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvstore.gateway.dry_run import build_request_head
+from kvstore.routes.dry_run import build_request_head
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.table.redirects import https_redirect
 from kvstore.shared.http.request_head import RequestHead

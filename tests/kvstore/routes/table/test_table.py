@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.explain import as_text, explain
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.explain import as_text, explain
 from kvstore.routes.services import catalog
 from kvstore.routes.services.instances import read_instance
 from kvstore.routes.table.policy import Decision

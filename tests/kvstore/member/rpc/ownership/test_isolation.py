@@ -17,10 +17,10 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.gateway.dry_run import build_request_head, build_table
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.dry_run import build_request_head, build_table
 from kvstore.routes.ownership.instances import canonical_address
 from kvstore.routes.ownership.routes import RouteOwnership
 from kvstore.routes.parsing.document_types import validation_error

@@ -9,8 +9,8 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.client.recipes.gateway_status import Gateway, instance_states
-from kvstore.gateway.dry_run import unhealthy_instances
 from kvstore.member.api.rest import service_states
+from kvstore.routes.dry_run import unhealthy_instances
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status, upgraded

@@ -13,13 +13,13 @@ import msgspec
 
 from kvstore.client.recipes.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
-from kvstore.gateway.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh
 from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value

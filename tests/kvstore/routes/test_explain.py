@@ -5,10 +5,10 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.explain import Explanation, as_text, explain
 from kvstore.routes.callers.authenticator import access_error
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.explain import Explanation, as_text, explain
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, read_instance
 from kvstore.routes.table.matchers import Conditions, Fields, read_path
 from kvstore.routes.table.policy import Policy, Rules
