@@ -28,9 +28,9 @@ from unittest import mock
 import uvloop
 
 from kvstore.client import AsyncStore
-from kvstore.client.recipes import registry
+from kvstore.client.discovery import registry
+from kvstore.client.discovery.probe import ProbeResult
 from kvstore.client.recipes.config_feed import BaseConfigFeed
-from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.recipes.turns import Turns
 from kvstore.client.transport.aio import AsyncConnection, AsyncEndpoint, AsyncTransport
 from kvstore.client.transport.dials import CONNECT_SECONDS

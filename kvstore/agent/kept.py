@@ -2,7 +2,7 @@
 
 The agent has no credentials with which to watch the store or to publish a result. It notices that
 an instance is gone when a caller reads its service, and asks a member why with that caller's token.
-``client/recipes/kept.py`` decides whether such an instance may be used.
+``client/discovery/kept.py`` decides whether such an instance may be used.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.agent.cluster import Cluster, Snapshot
-from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
+from kvstore.client.discovery.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
 from kvstore.types import KEPT_MAX
 from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import (

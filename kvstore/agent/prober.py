@@ -10,7 +10,7 @@ import msgspec
 
 from kvstore.agent.definitions import CheckDefinition
 from kvstore.agent.errors import AgentError
-from kvstore.client.recipes.probe import Probe, ProbeResult, run_probe, send_async
+from kvstore.client.discovery.probe import Probe, ProbeResult, run_probe, send_async
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
 

@@ -31,8 +31,8 @@ from kvstore.agent.instances import (
 )
 from kvstore.agent.prober import Prober
 from kvstore.client import is_transient, op
+from kvstore.client.discovery.drain import deregister, last_version, revoke
 from kvstore.client.lowlevel import jittered, keep_alive
-from kvstore.client.recipes.drain import deregister, last_version, revoke
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import KeyValue, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, calls
 from kvstore.waiting import wait_done

@@ -14,6 +14,7 @@ from kvstore.client.transport.tls import Tls, TlsError
 lazy from kvstore.client import config as _config  # noqa: F401 - makes the submodule an attribute
 lazy from kvstore.client import op
 lazy from kvstore.client.async_store import AsyncStore
+lazy from kvstore.client.discovery.registry import AsyncRegistration, Instance, Registration
 lazy from kvstore.client.errors import (
     Code,
     ConflictError,
@@ -44,7 +45,6 @@ lazy from kvstore.client.recipes.lock import (
 )
 lazy from kvstore.client.recipes.mirror import AsyncMirror, Mirror
 lazy from kvstore.client.recipes.queue import AsyncTask, Task
-lazy from kvstore.client.recipes.registry import AsyncRegistration, Instance, Registration
 lazy from kvstore.client.rpc.watch import Watch
 lazy from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
 lazy from kvstore.client.store import Store

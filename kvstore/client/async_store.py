@@ -12,6 +12,7 @@ from kvstore.client.browse import (
     read_history,
     read_revisions,
 )
+from kvstore.client.discovery.registry import AsyncRegistration, Details, Instance, instances
 from kvstore.client.documents import apply_document
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, AsyncLease, BaseLease
@@ -32,7 +33,6 @@ from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, wai
 from kvstore.client.recipes.lock import AsyncLeadership, AsyncLock, BaseLock
 from kvstore.client.recipes.mirror import AsyncMirror, OnChange
 from kvstore.client.recipes.queue import AsyncTask, once, push
-from kvstore.client.recipes.registry import AsyncRegistration, Details, Instance, instances
 from kvstore.client.search import AsyncSearchResults
 from kvstore.client.settings.live import AsyncLiveSettings
 from kvstore.client.suggestions import missing_attribute

@@ -21,9 +21,9 @@ from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.client.watch.status import FollowStatus
+lazy from kvstore.client.discovery.registry import Lookup
 lazy from kvstore.client.factory import async_store_factory
 lazy from kvstore.client.kv import KeyOperations
-lazy from kvstore.client.recipes.registry import Lookup
 lazy from kvstore.client.reloading import SettingsFiles
 lazy from kvstore.client.watch.follower import RangeFollower
 

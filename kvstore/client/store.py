@@ -13,6 +13,7 @@ from kvstore.client.browse import (
     read_history,
     read_revisions,
 )
+from kvstore.client.discovery.registry import Details, Instance, Registration, instances
 from kvstore.client.documents import apply_document
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, BaseLease, Lease
@@ -33,7 +34,6 @@ from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
 from kvstore.client.recipes.mirror import Mirror, OnChange
 from kvstore.client.recipes.queue import Task, once, push
-from kvstore.client.recipes.registry import Details, Instance, Registration, instances
 from kvstore.client.search import SearchResults
 from kvstore.client.settings.live import LiveSettings
 from kvstore.client.suggestions import missing_attribute

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.client import KvError
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways
 from kvstore.client.lowlevel import jittered
 from kvstore.client.recipes.ephemeral_key import AsyncEphemeralKey
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore

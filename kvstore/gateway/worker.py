@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.gateway.active_documents import ActiveDocuments
 from kvstore.gateway.admin_server import AdminServer, closing_response, inherited_counts
 from kvstore.gateway.consumer_registry import ConsumerRegistry

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from kvstore.client.recipes.gateway_status import Gateway, instance_states
+from kvstore.client.discovery.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh

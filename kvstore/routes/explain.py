@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.client.recipes.registry import TCP
+from kvstore.client.discovery.registry import TCP
 from kvstore.routes.callers.auth_service import AuthService, several_services_error
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.callers.headers import ReservedHeaders

@@ -43,7 +43,7 @@ SERVICES: Final = prefixes.SERVICES.decode()
 
 
 class CheckResults(msgspec.Struct, frozen=True):
-    """The fields of a gateway's status (``client/recipes/gateway_status.py``) about health."""
+    """The fields of a gateway's status (``client/discovery/gateway_status.py``) about health."""
 
     revisions: dict[str, int] = {}
     aside: frozenset[str] = frozenset()

@@ -24,4 +24,4 @@ def offline_checks(monkeypatch: pytest.MonkeyPatch) -> None:
         raise ConnectionRefusedError
 
     for name in ("send_async", "send_blocking"):
-        monkeypatch.setattr(f"kvstore.client.recipes.registry.{name}", refuse)
+        monkeypatch.setattr(f"kvstore.client.discovery.registry.{name}", refuse)

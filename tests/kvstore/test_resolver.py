@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from kvstore import resolver
-from kvstore.client.recipes.probe import Probe, run_probe, send_async
+from kvstore.client.discovery.probe import Probe, run_probe, send_async
 from kvstore.client.transport.aio import AsyncTransport
 from kvstore.client.transport.sync import Transport
 from kvstore.errors import KvError

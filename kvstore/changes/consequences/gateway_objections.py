@@ -22,8 +22,8 @@ from kvstore.changes.consequences.gateway_documents import (
     written_routes,
 )
 from kvstore.changes.consequences.reader import Reader
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
 from kvstore.client.models import item_of
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
 from kvstore.routes.callers.headers import is_claim_header

@@ -10,7 +10,7 @@ from kvstore.cli.common.global_options import GlobalOptions, connect
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
-from kvstore.client.recipes.registry import SERVICES
+from kvstore.client.discovery.registry import SERVICES
 from kvstore.errors import KvstoreError
 
 TIMEOUT_SECONDS: Final = 1.0

@@ -28,8 +28,8 @@ from kvstore.cli.gateway.permissions import (
     writing,
 )
 from kvstore.client import Client, KvError, Store, op
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.routes.parsing.document_types import (
     READERS,

@@ -10,8 +10,8 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.client import Client, Store
+from kvstore.client.discovery.gateway_status import GATEWAYS, gateways
 from kvstore.client.lowlevel import KeyOperations, run
-from kvstore.client.recipes.gateway_status import GATEWAYS, gateways
 from kvstore.errors import ConfigError
 from kvstore.gateway.consumer_registry import ConsumerRegistry
 from kvstore.routes.callers.authenticator import KeyRefresh

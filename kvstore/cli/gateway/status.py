@@ -14,16 +14,16 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
-from kvstore.client.lowlevel import KeyOperations, run
-from kvstore.client.models import item_of, range_of
-from kvstore.client.recipes.gateway_status import (
+from kvstore.client.discovery.gateway_status import (
     GATEWAYS,
     Gateway,
     gateways,
     instance_states,
     wait_gateways,
 )
-from kvstore.client.recipes.registry import Lookup
+from kvstore.client.discovery.registry import Lookup
+from kvstore.client.lowlevel import KeyOperations, run
+from kvstore.client.models import item_of, range_of
 from kvstore.errors import ErrorKind
 from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.parsing.document_types import READERS, name_of, validation_error

@@ -14,7 +14,7 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import cell, write_line, write_table
 from kvstore.cli.services.health import Verdict, report_health, write_service_table
 from kvstore.client import Instance, Item, KvError
-from kvstore.client.recipes.registry import SERVICES
+from kvstore.client.discovery.registry import SERVICES
 from kvstore.types.service_health import (
     DRAINING,
     KEPT,

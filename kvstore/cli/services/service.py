@@ -23,10 +23,10 @@ from kvstore.cli.services.health import read_health
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
 from kvstore.client import Client, Instance, Item, KvError, Resynced, Store
+from kvstore.client.discovery.drain import drain_expired, plan_expired_drain, wait_drained
+from kvstore.client.discovery.registry import SERVICES, Lookup
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.drain import drain_expired, plan_expired_drain, wait_drained
-from kvstore.client.recipes.registry import SERVICES, Lookup
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.common.retry import may_repeat, print_status, with_retries
 from kvstore.tools.errors import ToolError

@@ -1,1 +1,1 @@
-"""Coordination recipes: locks, elections, barriers, queues, mirrors and service registration."""
+"""Coordination recipes: locks, elections, barriers, queues and mirrors."""

@@ -14,7 +14,7 @@ deregistered must get no more requests, however, and a watch shows both cases as
 3. The gateway asks a member every second why the key is gone, and drops a candidate that did not
    merely expire (``_ask``). If the member does not know, as on etcd or after a restore, the gateway
    decides from the lease and the key's history (``_seems_expired``).
-4. The gateway runs each candidate's health check (``_follow``). ``client/recipes/kept.py`` has the
+4. The gateway runs each candidate's health check (``_follow``). ``client/discovery/kept.py`` has the
    candidate's states. It ends when its key or address is registered again, when its check gets no
    response, or after ``KEEP_SECONDS``.
 
@@ -39,8 +39,8 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.client import KvError
-from kvstore.client.recipes.drain import last_version
-from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
+from kvstore.client.discovery.drain import last_version
+from kvstore.client.discovery.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import (
     SERVICES,
@@ -57,7 +57,7 @@ from kvstore.util.text_encoding import decode_stored
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
-    from kvstore.client.recipes.probe import Probe
+    from kvstore.client.discovery.probe import Probe
     from kvstore.gateway.discovery.store_cache import PrefixCache
     from kvstore.gateway.proxy.load_balancer import LoadBalancer
     from kvstore.routes.services.catalog import KnownServices

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.client.recipes.probe import Probe, ProbeResult, probe_of, run_probe, send_async
+from kvstore.client.discovery.probe import Probe, ProbeResult, probe_of, run_probe, send_async
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
 from kvstore.routes.services.health import HealthResults

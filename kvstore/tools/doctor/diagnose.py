@@ -6,9 +6,9 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from kvstore.client import Client, Store
+from kvstore.client.discovery.registry import SERVICES
 from kvstore.client.lowlevel import Lookup, is_unknown_call, run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.certificate_checks import describe_expiries
 from kvstore.health.cluster_checks import CHECKED, SEVERITIES, problems

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
+from kvstore.client.discovery.probe import Probe, ProbeResult, run_probe, send_blocking
 from kvstore.client.lowlevel import describe_error, run
-from kvstore.client.recipes.probe import Probe, ProbeResult, run_probe, send_blocking
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.processes.shell_command import ShellCommand
 

@@ -4,9 +4,9 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client import Instance, Item, KvError, Registration
+from kvstore.client.discovery.drain import last_version
 from kvstore.client.lowlevel import run
 from kvstore.client.models import item_of
-from kvstore.client.recipes.drain import last_version
 from kvstore.types import RangeRequest, calls
 from kvstore.types.service_drain import mark_draining
 from kvstore.types.service_instance import MARK

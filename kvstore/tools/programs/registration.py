@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from kvstore.client.discovery.drain import DNS_CACHES
 from kvstore.client.lowlevel import Failover
-from kvstore.client.recipes.drain import DNS_CACHES
 from kvstore.errors import Code, KvError
 from kvstore.resolver import RESOLVER
 from kvstore.tools.common.retry import print_status

@@ -25,9 +25,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kvstore import types as t
+from kvstore.client.discovery.kept import KeptInstance, KeptState, ask_departures
 from kvstore.client.lowlevel import Failover, Lookup, run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.kept import KeptInstance, KeptState, ask_departures
 from kvstore.errors import KvError
 from kvstore.tools.programs.feed import log
 from kvstore.types.service_health import (

@@ -15,8 +15,8 @@ from jinja2.runtime import Context
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from kvstore.client import Instance, Item
+from kvstore.client.discovery.registry import SERVICES
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.registry import SERVICES
 from kvstore.documents.values import parse_document, without_newline
 from kvstore.file_advice import why_unreadable
 from kvstore.tools.programs.feed import Rejected, log

@@ -7,8 +7,8 @@ from typing import NamedTuple
 from kvstore import types as t
 from kvstore.changes.policies import Policies
 from kvstore.client import Client, Store
+from kvstore.client.discovery.gateway_status import Gateway, gateways
 from kvstore.client.lowlevel import KeyOperations, run
-from kvstore.client.recipes.gateway_status import Gateway, gateways
 from kvstore.errors import ErrorKind
 from kvstore.health.models import MemberHealth
 from kvstore.routes.dry_run import apply_fallbacks, build_table, document_errors

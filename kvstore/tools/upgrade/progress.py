@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from kvstore.client import Client
+from kvstore.client.discovery.gateway_status import gateways
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes.gateway_status import gateways
 from kvstore.errors import KvError
 from kvstore.health.cluster_checks import (
     OLDEST_VERSIONS,

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.client import Client, KvError, prefix_end
-from kvstore.client.recipes.gateway_status import GATEWAYS
+from kvstore.client.discovery.gateway_status import GATEWAYS
 from tests.chaos import members
 from tests.chaos.gateways.backend import SERVICE, TTL_SECONDS
 from tests.chaos.gateways.freshness import BOUND_SECONDS, QUORUM, is_stale

@@ -29,9 +29,9 @@ from kvstore.agent.cluster import Cluster as AgentCluster
 from kvstore.agent.instances import Node
 from kvstore.agent.kept import KeptInstances
 from kvstore.agent.server import AgentSettings, running_agent
+from kvstore.client.discovery import drain, registry
+from kvstore.client.discovery.own_check import OwnCheck
 from kvstore.client.lease import BaseLease
-from kvstore.client.recipes import drain, registry
-from kvstore.client.recipes.own_check import OwnCheck
 from kvstore.gateway.discovery.dns_server import open_dns_sockets
 from kvstore.gateway.proxy.expired import ExpiredInstances
 from kvstore.routes.services.health import HealthResults

@@ -16,8 +16,8 @@ import pytest
 
 from kvstore.cli.serve.processes import port_is_free
 from kvstore.client import Store, connect
+from kvstore.client.discovery.gateway_status import gateways
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes.gateway_status import gateways
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import Foreground
 from tests.e2e.nginx import NEEDS_NGINX, Proxy

@@ -23,8 +23,8 @@ from msgspec.structs import replace
 import kvstore.types as t
 from kvstore import aconnect
 from kvstore.client import AsyncStore
+from kvstore.client.discovery.gateway_status import gateways
 from kvstore.client.recipes.config_feed import ConfigFeed
-from kvstore.client.recipes.gateway_status import gateways
 from kvstore.client.recipes.turns import Turns
 from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.driver import Driver

@@ -21,7 +21,7 @@ KEY = b"services/web/1"
 async def test_instance_is_kept_only_while_it_is_needed_and_passes(
     monkeypatch: pytest.MonkeyPatch, prefix: bytes, case: str
 ) -> None:
-    monkeypatch.setattr("kvstore.client.recipes.kept.PROBE_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.client.discovery.kept.PROBE_SECONDS", 0.01)
     monkeypatch.setattr(kept, "KEEP_SECONDS", 0 if case == "too old" else 600)
     monkeypatch.setattr(kept, "KEPT_MAX", 0 if case == "too many" else 1)
     program, cluster = await FakeInstance(echo_request).start(), Cluster([], None, 30)

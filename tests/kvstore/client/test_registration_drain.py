@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 
-from kvstore.client.recipes import drain
+from kvstore.client.discovery import drain
+from kvstore.client.discovery.gateway_status import GATEWAYS
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
-from kvstore.client.recipes.gateway_status import GATEWAYS
 from kvstore.errors import Code, KvError
 from kvstore.types import PutRequest, ServiceHealthRequest, calls
 from kvstore.types.service_drain import draining, mark_draining

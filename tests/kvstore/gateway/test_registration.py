@@ -5,7 +5,7 @@ from itertools import chain, repeat
 
 import pytest
 
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway import registration
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.testing import MemoryServer

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from unittest import mock
 
 from kvstore import types as t
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.telemetry.request_rates import Rates

@@ -299,8 +299,8 @@ class RestGateway(Handlers):
 
     async def _running(self, caller: CallContext) -> list[Any] | None:
         """Return the running gateways' status records, or None if the caller cannot read them."""
+        from kvstore.client.discovery.gateway_status import Gateway
         from kvstore.client.models import item_of
-        from kvstore.client.recipes.gateway_status import Gateway
 
         request = RangeRequest(*below(_MEMBERS), limit=KEYS_MAX)
         try:

@@ -8,7 +8,7 @@ which every screen and command shows.
 
 An instance whose key expired may be *kept* in use, but one that deregistered may not. A watch shows
 both as a deletion, so gateways, agents and ``render`` ask a member which it was, and share one
-state machine (``client/recipes/kept.py``). Members note expiries and failed programs in memory as
+state machine (``client/discovery/kept.py``). Members note expiries and failed programs in memory as
 they apply commands (``store/apply/expiries.py`` and ``failures.py``). A registrant that missed a
 drain finds it in its key's history.
 """

@@ -25,7 +25,7 @@ type _Windows = Annotated[list[tuple[_Count, _Count]], msgspec.Meta(max_length=1
 
 
 class _Status(msgspec.Struct):
-    """The fields of a gateway's status (``client/recipes/gateway_status.py``) about traffic."""
+    """The fields of a gateway's status (``client/discovery/gateway_status.py``) about traffic."""
 
     errors: dict[str, tuple[_Count, _Count, _Count, _Count]] = {}
     rates: dict[str, tuple[_Rate, float]] = {}

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore.cli.gateway import config
-from kvstore.client.recipes.gateway_status import wait_gateways
+from kvstore.client.discovery.gateway_status import wait_gateways
 from kvstore.routes.callers.api_keys import digest
 from kvstore.routes.callers.consumer import read_consumer
 from tests.support.batches import without_batches

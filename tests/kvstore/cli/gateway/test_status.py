@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.cli.gateway import status
 from kvstore.client import lowlevel
-from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.types import HealthReportRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from kvstore.client.recipes.drain import deregister, drain_expired
+from kvstore.client.discovery.drain import deregister, drain_expired
 from kvstore.errors import Code, KvError
 from kvstore.gateway.discovery import store_cache
 from kvstore.gateway.proxy import expired
@@ -21,7 +21,7 @@ KEY = "services/api/1"
 @pytest.fixture
 async def gateways(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Gateways]:
     monkeypatch.setattr(expired, "ASK_SECONDS", 0.01)
-    monkeypatch.setattr("kvstore.client.recipes.kept.PROBE_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.client.discovery.kept.PROBE_SECONDS", 0.01)
     monkeypatch.setattr(store_cache, "RECOVERY_SECONDS", 600)
     monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
     async with running_gateways(monkeypatch) as running:

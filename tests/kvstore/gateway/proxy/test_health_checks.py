@@ -111,7 +111,7 @@ async def test_check_uses_its_own_port_and_host(protocol: str, host: str):
 
 def test_check_uses_its_own_timeout(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(
-        "kvstore.client.recipes.probe.connect_any", lambda *_: asyncio.sleep(5, Mock())
+        "kvstore.client.discovery.probe.connect_any", lambda *_: asyncio.sleep(5, Mock())
     )
 
     async def main() -> None:

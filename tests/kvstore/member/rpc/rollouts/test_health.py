@@ -8,7 +8,7 @@ from unittest import mock
 import msgspec
 
 from kvstore import types as t
-from kvstore.client.recipes.gateway_status import Gateway, instance_states
+from kvstore.client.discovery.gateway_status import Gateway, instance_states
 from kvstore.member.api.rest import service_states
 from kvstore.routes.dry_run import unhealthy_instances
 from tests.kvstore.member.api.rest_client import RestClient

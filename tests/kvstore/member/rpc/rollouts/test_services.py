@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.errors import KvError
 from kvstore.member.rollout_leader import LeaderRollouts
 from kvstore.member.rpc.records.rollouts import report_in

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.errors import KvError
 from kvstore.rollouts.machine import forecast
 from tests.kvstore.member.api.rest_client import RestClient

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore import types as t
-from kvstore.client.recipes.kept import DepartureReport, KeptInstance, KeptState
-from kvstore.client.recipes.probe import ProbeResult
+from kvstore.client.discovery.kept import DepartureReport, KeptInstance, KeptState
+from kvstore.client.discovery.probe import ProbeResult
 from kvstore.types.service_instance import ServiceInstance
 
 KEY = b"services/web/1"

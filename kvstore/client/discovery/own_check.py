@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from kvstore.client.recipes.probe import Send, probe_of, run_probe
+from kvstore.client.discovery.probe import Send, probe_of, run_probe
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient, is_unknown_call
 from kvstore.errors import KvError

@@ -23,7 +23,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.client.recipes.probe import Probe, ProbeResult, probe_of, run_probe, send_async
+from kvstore.client.discovery.probe import Probe, ProbeResult, probe_of, run_probe, send_async
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.retry import is_transient
 from kvstore.errors import KvError

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.client.discovery import own_check
+from kvstore.client.discovery.probe import probe_of, run_probe, send_async, send_blocking
+from kvstore.client.discovery.registry import BaseRegistration
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes import own_check
-from kvstore.client.recipes.probe import probe_of, run_probe, send_async, send_blocking
-from kvstore.client.recipes.registry import BaseRegistration
 from kvstore.errors import KvError
 from kvstore.testing import MemoryServer
 from kvstore.tools.doctor.service_checks import check_services
@@ -85,7 +85,7 @@ async def test_own_check_needs_no_ca(tmp_path: Path) -> None:
 
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryServer]:
-    monkeypatch.setattr("kvstore.client.recipes.registry.send_blocking", send_blocking)
+    monkeypatch.setattr("kvstore.client.discovery.registry.send_blocking", send_blocking)
     monkeypatch.setattr(own_check, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(HealthState, "interval", lambda *_: 0.01)
     monkeypatch.setattr("kvstore.client.recipes.ephemeral_key.RETRY_SECONDS", 0.01)

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.client import op
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways
 from kvstore.client.models import Item
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.errors import Code, ErrorKind, KvError

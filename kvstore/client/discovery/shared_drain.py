@@ -13,9 +13,9 @@ import logging
 from typing import Any, Final
 
 from kvstore.client import op
+from kvstore.client.discovery.drain import last_version
 from kvstore.client.kv import KeyOperations
 from kvstore.client.models import Item
-from kvstore.client.recipes.drain import last_version
 from kvstore.client.transport.base import Failover
 from kvstore.types.service_instance import MARK, stored_instance
 

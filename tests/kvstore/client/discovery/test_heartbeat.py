@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.client import AsyncStore
-from kvstore.client.recipes import registry
+from kvstore.client.discovery import registry
+from kvstore.client.discovery.probe import ProbeResult
 from kvstore.client.recipes.config_feed import ConfigFeed
-from kvstore.client.recipes.probe import ProbeResult
 from kvstore.client.transport import tracker
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rest.services import RestServices

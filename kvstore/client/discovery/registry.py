@@ -10,19 +10,19 @@ from typing import Annotated, Any, Final, Self, TypedDict, Unpack
 import msgspec
 
 from kvstore.client import op
-from kvstore.client.kv import KeyOperations
-from kvstore.client.lease import RESERVE
-from kvstore.client.models import Item, Pages, item_of, range_of
-from kvstore.client.recipes.drain import (
+from kvstore.client.discovery.drain import (
     MIN_DRAIN_SECONDS_MAX,
     deregister,
     last_version,
     wait_drained,
 )
+from kvstore.client.discovery.own_check import OwnCheck
+from kvstore.client.discovery.probe import send_async, send_blocking
+from kvstore.client.discovery.shared_drain import is_manual_drain, read_proven
+from kvstore.client.kv import KeyOperations
+from kvstore.client.lease import RESERVE
+from kvstore.client.models import Item, Pages, item_of, range_of
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
-from kvstore.client.recipes.own_check import OwnCheck
-from kvstore.client.recipes.probe import send_async, send_blocking
-from kvstore.client.recipes.shared_drain import is_manual_drain, read_proven
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.heartbeat import Renewable
 from kvstore.client.transport.json_codec import as_bytes

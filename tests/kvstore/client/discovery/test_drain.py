@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes import drain
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery import drain
+from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
 from kvstore.client.transport.retry import error_from_response
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls

@@ -9,8 +9,8 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes import registry, shared_drain
-from kvstore.client.recipes.registry import AsyncRegistration
+from kvstore.client.discovery import registry, shared_drain
+from kvstore.client.discovery.registry import AsyncRegistration
 from kvstore.types.service_drain import clear_draining, mark_draining
 from tests.kvstore.client.virtual import serve_all, store
 from tests.kvstore.member.rpc.rollouts.support import upgraded

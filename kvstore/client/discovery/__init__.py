@@ -1,0 +1,1 @@
+"""Service registration, draining, health probes and the lookup of instances."""
