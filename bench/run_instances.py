@@ -30,8 +30,8 @@ import uvloop
 from kvstore.client import AsyncStore
 from kvstore.client.discovery import registry
 from kvstore.client.discovery.probe import ProbeResult
-from kvstore.client.recipes.config_feed import BaseConfigFeed
-from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.config_feed import BaseConfigFeed
+from kvstore.client.settings.turns import Turns
 from kvstore.client.transport.aio import AsyncConnection, AsyncEndpoint, AsyncTransport
 from kvstore.client.transport.dials import CONNECT_SECONDS
 from kvstore.client.transport.token import credentials

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 import kvstore.types as t
-from kvstore.client.recipes.config_view import is_unsupported
+from kvstore.client.settings.config_view import is_unsupported
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.prefixes import common_prefix

@@ -8,7 +8,7 @@ from pydantic.fields import FieldInfo
 from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
 from kvstore.client.factory import connect
-from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model

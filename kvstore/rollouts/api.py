@@ -6,7 +6,7 @@ from typing import Any, Final, Protocol
 import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.client.lowlevel import Failover
-from kvstore.client.recipes.config_view import is_unsupported
+from kvstore.client.settings.config_view import is_unsupported
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.base import Record

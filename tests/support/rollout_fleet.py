@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from kvstore import types as t
-from kvstore.client.recipes.config_feed import ConfigFeed
+from kvstore.client.settings.config_feed import ConfigFeed
 from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.driver import Driver
 from tests.kvstore.client.virtual import VirtualTransport, serve

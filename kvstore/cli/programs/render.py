@@ -19,8 +19,8 @@ from kvstore.cli.programs.options import (
 )
 from kvstore.client import Client
 from kvstore.client.discovery.registry import SERVICES
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.output import FORMATS
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.file_checks import rereadable

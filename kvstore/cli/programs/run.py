@@ -29,9 +29,9 @@ from kvstore.cli.programs.options import (
 )
 from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
-from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import Layers
+from kvstore.client.settings.turns import Turns
 from kvstore.documents.output import FORMATS, VARIABLE_FORMATS
 from kvstore.documents.parsing.reader import format_of
 from kvstore.shared.runtime.portable import is_posix

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.documents.keys import completed_prefix, is_folder_marker
 from kvstore.documents.required_layers import describe_missing, has_keys, optional_layers

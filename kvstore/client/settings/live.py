@@ -10,11 +10,11 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Self
 
-from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
-from kvstore.client.recipes.workers import failure_of
+from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model, describe_failure
+from kvstore.client.settings.workers import failure_of
 from kvstore.client.transport.background import as_caller
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data

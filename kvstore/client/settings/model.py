@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from kvstore.client.pydantic_types import pydantic_decoder, pydantic_schema, uses_pydantic
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import describe_violations
 from kvstore.documents.schema_shape import Shape
 

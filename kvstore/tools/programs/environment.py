@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.layers import INHERITED_KINDS, Layer, typed_value, with_inherited_hints

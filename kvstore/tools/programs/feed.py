@@ -7,9 +7,9 @@ from typing import Final
 
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
-from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.layers import describe_violations, is_folder_marker
+from kvstore.client.settings.turns import Turns
 from kvstore.tools.common.following import client_log_on_stderr
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.errors import ArgumentError, ToolError

@@ -4,7 +4,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import Layers
 from kvstore.tools.programs.destination import Destination
 from kvstore.tools.programs.document import document_of

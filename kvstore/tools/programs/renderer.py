@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.processes.signals import POLL_SECONDS
 from kvstore.tools.programs.destination import ProgramDown, ReloadFailed
 from kvstore.tools.programs.feed import Feed, Rejected, describe, log

@@ -12,7 +12,7 @@ import msgspec
 
 from kvstore import atomic_file
 from kvstore.client.recipes.cache_thread import CacheThread
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.shared.runtime.portable import try_lock
 from kvstore.tools.programs.feed import log
 from kvstore.tools.programs.files import hidden_sibling, open_lock, private_to_owner

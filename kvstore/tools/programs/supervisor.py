@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess

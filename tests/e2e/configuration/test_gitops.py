@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from kvstore.client import Client, KvError, prefix_end
-from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run as finish
 from kvstore.rollouts.api import RolloutApi
 from kvstore.types import SYSTEM_PREFIX

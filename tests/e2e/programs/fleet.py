@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from bench.proxies import NGINX
-from kvstore.client.recipes.config_cache import ConfigCache
+from kvstore.client.settings.config_cache import ConfigCache
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.processes import Program, wait_for

@@ -54,7 +54,7 @@ http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 SIGNAL_AT_FIRST_REPORT = """
 import os, signal, sys, threading
 from kvstore.cli.main import main
-from kvstore.client.recipes.config_reporter import ReportSender
+from kvstore.client.settings.config_reporter import ReportSender
 begin, send, sent = ReportSender.__init__, ReportSender._send, threading.Event()
 async def send_and_tell(self):
     seconds = await send(self)

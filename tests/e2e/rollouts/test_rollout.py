@@ -9,7 +9,7 @@ import pytest
 
 from bench.proxies import NGINX
 from kvstore import connect
-from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run
 from kvstore.rollouts.api import RolloutApi
 from kvstore.types import InstanceReport

@@ -24,8 +24,8 @@ import kvstore.types as t
 from kvstore import aconnect
 from kvstore.client import AsyncStore
 from kvstore.client.discovery.gateway_status import gateways
-from kvstore.client.recipes.config_feed import ConfigFeed
-from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.config_feed import ConfigFeed
+from kvstore.client.settings.turns import Turns
 from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.driver import Driver
 from tests.e2e.cluster import Cluster, free_ports

@@ -4,7 +4,7 @@ import asyncio
 import sys
 
 import kvstore
-from kvstore.client.recipes.config_feed import ConfigFeed
+from kvstore.client.settings.config_feed import ConfigFeed
 
 TTL_SECONDS = 300
 """So long that no heartbeat can hide a late reaction."""

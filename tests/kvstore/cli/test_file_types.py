@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from kvstore.client import Store, op
 from kvstore.client.lowlevel import run as finish
-from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.model import Model
 from kvstore.documents.hints import Hint
 from kvstore.documents.parsing.reader import read_file

@@ -9,7 +9,7 @@ import kvstore.types as t
 from kvstore.cli.keys import get, kv
 from kvstore.client import Client, KvError, op
 from kvstore.client.lowlevel import run as finish
-from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_feed import BaseConfigFeed
 from kvstore.health.rollout_checks import check_rollouts
 from kvstore.rollouts.api import RolloutApi
 from kvstore.rollouts.messages import LINK_ADVICE

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run as finish
 from kvstore.rollouts import driver
 from kvstore.rollouts.api import RolloutApi

@@ -8,7 +8,7 @@ from unittest.mock import ANY
 import pytest
 
 from kvstore.client import Client
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import document_checks
 from kvstore.tools.doctor.document_checks import check_documents

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.layers import Layer
 from kvstore.documents.values import WrittenFloat, parse_scalar
 from kvstore.shared.policy.document import build_document

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents import explanation, merging
 from kvstore.documents.building import DocumentShape, assemble
 from kvstore.documents.layers import Layer, ParsedLayers

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes.config_feed import ConfigFeed
-from kvstore.client.recipes.turns import OUTAGE_SECONDS, Turns
+from kvstore.client.settings.config_feed import ConfigFeed
+from kvstore.client.settings.turns import OUTAGE_SECONDS, Turns
 from kvstore.member.rpc.rollouts.killed_turns import KilledTurns
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.tools.rollout import check

@@ -9,7 +9,7 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 import kvstore
-from kvstore.client.recipes import config_feed
+from kvstore.client.settings import config_feed
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import greenlet  # type: ignore[import-untyped]
 
 from kvstore import types as t
-from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.client.recipes.turns import Turns
+from kvstore.client.settings.config_feed import ConfigView
+from kvstore.client.settings.turns import Turns
 from kvstore.errors import KvError
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.feed import Feed, Rejected, merged_keys

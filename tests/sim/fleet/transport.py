@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
-from kvstore.client.recipes.config_feed import BaseConfigFeed
-from kvstore.client.recipes.config_view import WAIT_SECONDS, ConfigView, ViewReader
+from kvstore.client.settings.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_view import WAIT_SECONDS, ConfigView, ViewReader
 from kvstore.client.transport.aio import AsyncTransport
 from kvstore.client.transport.retry import UnreachableError, is_stale_token
 from kvstore.errors import Code, KvError

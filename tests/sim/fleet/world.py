@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.client.recipes import config_reporter, turns
+from kvstore.client.settings import config_reporter, turns
 from kvstore.errors import KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.rollouts.api import RolloutApi, through_outage

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.layers import Layer
 from kvstore.documents.respelling import respelled
 from kvstore.documents.type_markers import is_marker

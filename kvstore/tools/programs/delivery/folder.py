@@ -7,7 +7,7 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from kvstore.client.recipes.config_view import ConfigView
+from kvstore.client.settings.config_view import ConfigView
 from kvstore.tools.processes.credentials import Credentials
 from kvstore.tools.programs.delivery.access import access_of, paths_of
 from kvstore.tools.programs.delivery.former_copies import move_former_copies

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from kvstore.client.recipes.config_view import ConfigView
+from kvstore.client.settings.config_view import ConfigView
 
 
 @dataclass(frozen=True)

@@ -52,7 +52,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 if TYPE_CHECKING:
-    from kvstore.client.recipes.config_feed import ConfigView
+    from kvstore.client.settings.config_feed import ConfigView
 
 UNFINISHED_STARTS_MAX: Final = 2
 """The unfinished starts after which values are abandoned. One may have been a reboot."""

@@ -4,8 +4,8 @@ import pytest
 
 from kvstore.cli.migrate.make_mirror import _may_have_hints
 from kvstore.client import Client, op
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs.environment import flat_keys
 from kvstore.tools.programs.feed import Rejected
 from kvstore.types import BatchRequest, KeyHint, calls

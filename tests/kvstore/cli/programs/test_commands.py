@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.client import Client
-from kvstore.client.recipes import config_feed
+from kvstore.client.settings import config_feed
 from kvstore.errors import ErrorKind
 from kvstore.types import Policy
 

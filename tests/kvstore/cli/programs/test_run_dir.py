@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client, Store
-from kvstore.client.recipes import config_feed
+from kvstore.client.settings import config_feed
 from kvstore.types import Policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]

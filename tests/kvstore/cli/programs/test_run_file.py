@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import atomic_file
 from kvstore.client import Client
-from kvstore.client.recipes import config_feed, config_view
+from kvstore.client.settings import config_feed, config_view
 from kvstore.errors import ErrorKind
 from kvstore.tools.programs.delivery.folder import Folder
 from kvstore.tools.programs.feed import Feed

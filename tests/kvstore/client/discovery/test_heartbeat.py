@@ -15,7 +15,7 @@ from kvstore import types as t
 from kvstore.client import AsyncStore
 from kvstore.client.discovery import registry
 from kvstore.client.discovery.probe import ProbeResult
-from kvstore.client.recipes.config_feed import ConfigFeed
+from kvstore.client.settings.config_feed import ConfigFeed
 from kvstore.client.transport import tracker
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rest.services import RestServices

@@ -9,8 +9,8 @@ import pytest
 from kvstore.client import Change
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes import cache_thread
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import BaseConfigFeed
 from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]

@@ -11,7 +11,7 @@ from pydantic_settings import BaseSettings
 import kvstore.types as t
 from kvstore.client import Client, SettingsError, op
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
-from kvstore.client.recipes import config_feed
+from kvstore.client.settings import config_feed
 from kvstore.client.transport import json_codec
 from kvstore.testing import MemoryServer
 from tests.support.async_adapter import AsyncAdapter

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model
 from kvstore.documents.parsing.reader import read_file

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes.turns import POLL_SECONDS_MIN, Turns
+from kvstore.client.settings.turns import POLL_SECONDS_MIN, Turns
 from kvstore.client.transport import order
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import Transport

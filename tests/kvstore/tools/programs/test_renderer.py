@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs import renderer
 from kvstore.tools.programs.destination import ProgramDown, ReloadFailed
 from kvstore.tools.programs.feed import Rejected

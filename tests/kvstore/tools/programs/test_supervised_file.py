@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs.delivery.folder import File, Folder
 from kvstore.tools.programs.machine.effects import Effect, Observation, Write
 from kvstore.tools.programs.machine.state import Settings, Version

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import child_process, signals
 from kvstore.tools.processes.child_process import ChildProcess

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.shared.runtime.portable import try_lock
 from kvstore.tools.processes.credentials import Credentials
 from kvstore.tools.programs.delivery import locks, planner

@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import atomic_file
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs.access_monitor import AccessMonitor
 from kvstore.tools.programs.check_command import CheckCommand
 from kvstore.tools.programs.delivery.checking import checked_path

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs import supervisor
 from kvstore.tools.programs.feed import DiskFull, Rejected
 from kvstore.tools.programs.machine.state import EXPLAIN_SECONDS, Starts

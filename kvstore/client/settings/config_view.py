@@ -11,7 +11,7 @@ import msgspec
 
 import kvstore.types as t
 from kvstore.client.models import Pages, range_of
-from kvstore.client.recipes.document_rules import DocumentRule, read_rules
+from kvstore.client.settings.document_rules import DocumentRule, read_rules
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import Connection, Failover, Rest, headers

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kvstore import aconnect
 from kvstore import types as t
-from kvstore.client.recipes.config_feed import ConfigFeed
+from kvstore.client.settings.config_feed import ConfigFeed
 from tests.kvstore.client.virtual import serve, store
 from tests.kvstore.member.rpc.rollouts.support import status, upgraded
 from tests.support.cluster import Cluster

@@ -14,9 +14,9 @@ from kvstore import connect
 from kvstore import types as t
 from kvstore.client import Code, ErrorKind, KvError, UnreachableError
 from kvstore.client.lowlevel import run
-from kvstore.client.recipes import config_cache, config_feed
-from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigFeed, ConfigView
+from kvstore.client.settings import config_cache, config_feed
+from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigFeed, ConfigView
 from tests.kvstore.client.virtual import serve, serve_all, store
 from tests.kvstore.member.rpc.rollouts.support import (
     planned,

@@ -14,8 +14,8 @@ import msgspec
 
 from kvstore.atomic_file import keep_owner, replace_file
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_view import ConfigView
-from kvstore.client.recipes.document_rules import DocumentRule
+from kvstore.client.settings.config_view import ConfigView
+from kvstore.client.settings.document_rules import DocumentRule
 
 log = logging.getLogger("kvstore.client")
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvstore import types as t
-from kvstore.client.recipes import workers
+from kvstore.client.settings import workers
 from kvstore.client.transport.sync_bridge import forbids_threads
 
 

@@ -10,9 +10,9 @@ import msgspec
 
 import kvstore.types as t
 from kvstore.client.lease import PAUSE_SECONDS, RENEWALS_PER_TTL
-from kvstore.client.recipes.config_view import is_unsupported
-from kvstore.client.recipes.turns import Turns
-from kvstore.client.recipes.workers import ExitHooks
+from kvstore.client.settings.config_view import is_unsupported
+from kvstore.client.settings.turns import Turns
+from kvstore.client.settings.workers import ExitHooks
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync import Transport
