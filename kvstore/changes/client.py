@@ -140,7 +140,7 @@ def _error(rejection: t.Rejection, response: t.ChangeResponse, rollout_advice: s
 
 def _listed(violations: Sequence[t.Violation], response: t.ChangeResponse) -> str:
     """Describe each violation on its own line."""
-    from kvstore.shared.policy.missing import removal_advice
+    from kvstore.schemas.missing import removal_advice
 
     lines = ["the changes violate a policy:"]
     for each in violations[:VIOLATIONS_SHOWN_MAX]:

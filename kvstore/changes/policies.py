@@ -125,9 +125,9 @@ class Policies:
 
         if not any(policy.schema for policy in self):
             return DocumentShape.of()
-        from kvstore.shared.policy.document import DOCUMENT_SECONDS, document_shape
-        from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-        from kvstore.shared.policy.validator import PolicyValidator
+        from kvstore.schemas.document import DOCUMENT_SECONDS, document_shape
+        from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+        from kvstore.schemas.validator import PolicyValidator
 
         limit = TimeLimit(DOCUMENT_SECONDS)
         validator_of = cache(partial(PolicyValidator, limit=limit))

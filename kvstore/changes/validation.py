@@ -15,10 +15,10 @@ from kvstore.documents.keys import is_lock_key
 from kvstore.documents.planning.changes import PlannedChange, validation_of
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ErrorKind, KvError
-from kvstore.shared.policy.checker import ViolationError, checks_values
-from kvstore.shared.policy.missing import already_missing, describe_missing, removal_advice
-from kvstore.shared.policy.scope import PrefixValues
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.checker import ViolationError, checks_values
+from kvstore.schemas.missing import already_missing, describe_missing, removal_advice
+from kvstore.schemas.scope import PrefixValues
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes
 
@@ -74,7 +74,7 @@ def _check_locally(
 ) -> list[t.Violation]:
     """Check the rules that span keys as a member would, for changes that no request can hold."""
     # Imported lazily: jsonschema is slow to load.
-    from kvstore.shared.policy.validator import PolicyValidator
+    from kvstore.schemas.validator import PolicyValidator
 
     values: dict[bytes, bytes | None] = {
         key: item.value for key, item in listing.items.items() if not is_lock_key(key, item.lease)

@@ -18,12 +18,12 @@ from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
+from kvstore.schemas import layer_cache
 from kvstore.shared.http import head_parser, intake
 from kvstore.shared.http.h2 import frames, send_queue
 from kvstore.shared.http.h2 import limits as h2
 from kvstore.shared.http.h2.stream_slots import StreamSlots
 from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX
-from kvstore.shared.policy import layer_cache
 from kvstore.shared.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.lease import lessor

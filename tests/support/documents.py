@@ -9,9 +9,9 @@ from typing import Any
 from hypothesis import strategies as st
 
 from kvstore.documents.layers import Layer
-from kvstore.shared.policy.document import build_document
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.document import build_document
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy
 
 TRICKY = (

@@ -96,7 +96,7 @@ def _put_if_new(put: t.PutRequest) -> t.RequestOp:
 
 async def _check_allowed(host: Host, writes: KeyChanges) -> None:
     """Raise the store's own errors first, because forcing the puts would not get past them."""
-    from kvstore.shared.policy.checker import ViolationError
+    from kvstore.schemas.checker import ViolationError
 
     if await host.forbidden([put.key for put in writes.puts]):
         raise ErrorKind.PERMISSION_DENIED.error()

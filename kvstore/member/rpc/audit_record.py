@@ -10,7 +10,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.errors import KvError, UnknownOutcomeError
 from kvstore.member.rpc.credentials.tokens import is_token
-from kvstore.shared.policy.checker import ViolationError
+from kvstore.schemas.checker import ViolationError
 from kvstore.store.auth.service_accounts import PERMISSIONS_MAX
 
 KEY_BYTES_MAX: Final = 1024

@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.documents.hints import hint_problem
 from kvstore.documents.type_markers import counted_keys
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.commands import Hints
 
 

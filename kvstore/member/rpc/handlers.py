@@ -50,8 +50,8 @@ from kvstore.member.rpc.time_repair import TimeHandlers
 from kvstore.member.rpc.upgrade import UpgradeHandlers
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.member.rpc.watch import WatchGuard, WatchHandlers
-from kvstore.shared.policy.checker import Checker, Formats
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas.checker import Checker, Formats
+from kvstore.schemas.workers import Workers
 
 
 class ServiceHandlers(NamedTuple):

@@ -11,7 +11,7 @@ from kvstore.member.rpc.fairness.interceptor import FairInterceptor
 from kvstore.member.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.member.rpc.interceptor import GetHandler, Interceptor
 from kvstore.member.rpc.methods import RpcMethods
-from kvstore.shared.policy.checker import Formats
+from kvstore.schemas.checker import Formats
 from kvstore.store.apply import StateMachine
 from kvstore.types.calls import CALLS
 from kvstore.version import VERSION

@@ -6,7 +6,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
-from kvstore.shared.policy.layer_cache import LayerCache, ResultKind
+from kvstore.schemas.layer_cache import LayerCache, ResultKind
 
 _RECORD_BYTES: Final = 200
 

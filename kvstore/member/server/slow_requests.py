@@ -14,7 +14,7 @@ from kvstore.member.api.rpc_stats import CallDetails, CallSummary, CountedCalls
 from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.fairness.costs import key_range, response_size
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import Record
 from kvstore.types.calls import AUTHENTICATE, CALLS, CHANGE_OWN_PASSWORD

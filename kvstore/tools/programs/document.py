@@ -6,19 +6,19 @@ from typing import TYPE_CHECKING
 
 from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.layers import Layer
-from kvstore.shared.policy.checker import summary_of
-from kvstore.shared.policy.document import (
+from kvstore.schemas.checker import summary_of
+from kvstore.schemas.document import (
     DOCUMENT_SECONDS,
     TOO_SLOW,
     InvalidDocument,
     build_document,
 )
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.programs.feed import Rejected
 from kvstore.types import Policy
 
 if TYPE_CHECKING:
-    from kvstore.shared.policy.validator import PolicyValidator
+    from kvstore.schemas.validator import PolicyValidator
 
 
 def document_of(
@@ -44,7 +44,7 @@ def document_of(
     @cache
     def validator_of(policy: Policy) -> PolicyValidator:
         # Imported lazily, because jsonschema is slow to load and only schemas need it.
-        from kvstore.shared.policy.validator import PolicyValidator
+        from kvstore.schemas.validator import PolicyValidator
 
         return PolicyValidator(policy, limit=limit)
 

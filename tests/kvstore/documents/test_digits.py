@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.layers import Layer
 from kvstore.documents.values import WrittenFloat, parse_scalar
-from kvstore.shared.policy.document import build_document
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.document import build_document
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.tools.programs.environment import flat_keys
 from kvstore.types import Policy
 from tests.support.write_plans import PREFIX, Prefix

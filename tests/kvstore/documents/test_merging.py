@@ -18,7 +18,7 @@ from kvstore.documents.merging import values_by_path
 from kvstore.documents.output import FORMATS, encode_document
 from kvstore.documents.parsing.reader import read_file
 from kvstore.documents.schema_shape import Shape
-from kvstore.shared.policy.layer_cache import CachedStacks, LayerCache
+from kvstore.schemas.layer_cache import CachedStacks, LayerCache
 from kvstore.tools.programs.environment import flat_keys, variables_of
 
 NAMES = st.sampled_from(["a", "b", "a.b", "x-y", "xY", "x_y", "a[0]", "a[1]", "a[1].b", "a[3]"])

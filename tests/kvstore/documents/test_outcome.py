@@ -17,9 +17,9 @@ from kvstore.documents.output import FORMATS
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning import outcome
 from kvstore.errors import ConfigError
-from kvstore.shared.policy.document import build_document
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.document import build_document
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy
 from tests.support.write_plans import PREFIX, Prefix
 

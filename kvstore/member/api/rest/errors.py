@@ -15,7 +15,7 @@ from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.member.rpc.request_size import SIZE_FLAG, is_too_large
-from kvstore.shared.policy.checker import ViolationError
+from kvstore.schemas.checker import ViolationError
 from kvstore.types import Violation
 from kvstore.util.space_advice import KEPT_HISTORY
 

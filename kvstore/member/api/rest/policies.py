@@ -20,7 +20,7 @@ from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_as_of, json_response, revision_of, sliced
 from kvstore.member.rpc.context import CallContext
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.types import calls
 
 WRITES_MAX: Final = 10_000

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from kvstore.member.config.server import ServerConfig
-from kvstore.shared.policy import layer_cache
+from kvstore.schemas import layer_cache
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.util.sizes import format_size
 

@@ -41,10 +41,10 @@ A poll whose wait times out repeats step 2 before it reports that nothing has ch
 ``StoredLayer.view``
     A layer's items without candidates, until any policy changes. Their ``LayerView.hashed`` is
     reused while the digest of the violations and the earlier layers is the same.
-``LayerCache`` (``shared/policy/layer_cache.py``)
+``LayerCache`` (``schemas/layer_cache.py``)
     Stored, decoded, parsed and merged layers, which are reused for equal inputs and schemas. A
     sweep drops those without readers, and the memory limit drops random ones.
-``Checker`` (``shared/policy/checker.py``)
+``Checker`` (``schemas/checker.py``)
     Each policy's compiled schema, each small value's parsed form, and the layers that passed the
     rules that span keys. All are reused only for an equal policy and equal values.
 ``RestDocuments._policies``

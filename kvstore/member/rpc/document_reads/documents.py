@@ -18,16 +18,16 @@ from kvstore.member.rpc.document_reads.views import SharedResult
 from kvstore.member.rpc.policy.spanning_rules import policies_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.checker import Checker, ViolationError
-from kvstore.shared.policy.document import (
+from kvstore.schemas.checker import Checker, ViolationError
+from kvstore.schemas.document import (
     DOCUMENT_SECONDS,
     TOO_SLOW,
     InvalidDocument,
     build_document,
     explain_document,
 )
-from kvstore.shared.policy.layer_cache import ResultKind
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.layer_cache import ResultKind
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, Sliced
 

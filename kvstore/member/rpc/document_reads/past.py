@@ -7,7 +7,7 @@ from kvstore import types as t
 from kvstore.documents.keys import is_lock_key
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
-from kvstore.shared.policy.checker import checks_values
+from kvstore.schemas.checker import checks_values
 
 type ReadState = Callable[[t.PrefixStateRequest], Awaitable[t.PrefixStateResponse]]
 """Makes the call as the reader, who therefore needs its permissions."""

@@ -11,7 +11,7 @@ from kvstore.errors import ErrorKind
 from kvstore.member.rpc.records.rollouts import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.member.rpc.stored_layers import LayerView, StoredLayer
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.shared.policy.checker import checks_values
+from kvstore.schemas.checker import checks_values
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
 from kvstore.util.cycles import released

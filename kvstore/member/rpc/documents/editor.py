@@ -25,7 +25,7 @@ from kvstore.member.rpc.documents.worker import drive
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas.workers import Workers
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8

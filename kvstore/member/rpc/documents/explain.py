@@ -22,8 +22,8 @@ from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import ROLLOUTS
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.checker import key_text
-from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.schemas.checker import key_text
+from kvstore.schemas.time_limit import TimeLimit
 from kvstore.util.time_slicing import Budget, Sliced
 
 _STEP: Final = 32

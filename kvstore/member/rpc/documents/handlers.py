@@ -9,7 +9,7 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas.workers import Workers
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.documents.editor import DocumentEditor, StoredText

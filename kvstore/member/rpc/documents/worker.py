@@ -16,8 +16,8 @@ from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.errors import ConfigError, KvError
 from kvstore.member.rpc.document_errors import DocumentConflictError, InvalidBodyError
-from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas.time_limit import SLICE_SECONDS, TimeLimit
+from kvstore.schemas.workers import Workers
 from kvstore.util.cycles import copy_of, drop_frames
 
 

@@ -14,8 +14,8 @@ from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.routes.ownership.instances import canonical_address, is_alias
 from kvstore.routes.ownership.writer import Writer
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.workers import Workers
 from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage

@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.policy.spanning_rules import range_of
 from kvstore.member.rpc.policy.stored_losses import policies_after
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.auth.access import Access
 from kvstore.store.auth.delegation import check_policy_change, lifted_rules
 from kvstore.store.mvcc.policies import PolicyTable

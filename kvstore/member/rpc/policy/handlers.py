@@ -39,7 +39,7 @@ from kvstore.member.rpc.policy.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.records.rollouts import overlaps
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.checker import (
+from kvstore.schemas.checker import (
     VIOLATIONS_MAX,
     Checker,
     Value,
@@ -48,7 +48,7 @@ from kvstore.shared.policy.checker import (
     key_text,
     summary_of,
 )
-from kvstore.shared.policy.missing import describe_missing
+from kvstore.schemas.missing import describe_missing
 from kvstore.store.apply.policies import check_no_leases
 from kvstore.store.auth.access import Access
 from kvstore.store.auth.authorize import Identity, read_coverage

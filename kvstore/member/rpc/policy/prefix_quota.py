@@ -3,7 +3,7 @@
 import shlex
 
 from kvstore.errors import ErrorKind, KvError
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import PolicyTable, keeps_history
 from kvstore.types import Policy

@@ -17,8 +17,8 @@ from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.same_type import keeps_type
 from kvstore.member.rpc.policy.stored_files import Records, StoredFiles
-from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.value_types import current_type
 from kvstore.util.prefixes import common_folder
@@ -187,7 +187,7 @@ class PutCheck:
         # Imported lazily for startup time.
         from kvstore.documents.output import COMMON_FORMATS, FORMATS
         from kvstore.documents.readability import breakages
-        from kvstore.shared.policy.document import document_shape
+        from kvstore.schemas.document import document_shape
 
         prefix, before, after, hints, key, is_complete = comparison
         if before == after and not is_complete:

@@ -7,7 +7,7 @@ from kvstore import types as t
 from kvstore.changes.unmasked import describe_neighbors
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.util.quoting import some_of
 
 

@@ -21,7 +21,7 @@ from kvstore.documents.values import DEPTH_MAX
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.util.prefixes import common_prefix
 
 KEYS_MAX: Final = 10_000

@@ -13,7 +13,7 @@ from kvstore import types as t
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, CommitContext
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body

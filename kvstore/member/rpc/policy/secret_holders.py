@@ -9,8 +9,8 @@ from kvstore.documents.embedded_secrets import embedded_secrets, may_hold, possi
 from kvstore.documents.hints import Hint
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.policy.spanning_rules import range_of
-from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint
 

@@ -11,9 +11,9 @@ from kvstore.documents.keys import is_lock_key
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
-from kvstore.shared.policy.checker import Checker
-from kvstore.shared.policy.missing import already_missing
-from kvstore.shared.policy.scope import PrefixValues
+from kvstore.schemas.checker import Checker
+from kvstore.schemas.missing import already_missing
+from kvstore.schemas.scope import PrefixValues
 from kvstore.store.auth.delegation import policy_admins
 from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys

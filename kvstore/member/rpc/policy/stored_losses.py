@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind
-from kvstore.shared.policy.checker import key_text
+from kvstore.schemas.checker import key_text
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.policies import PolicyTable, keeps_history
 from kvstore.store.mvcc.store import Store

@@ -21,8 +21,8 @@ from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.policy.same_type import may_lose_type
 from kvstore.member.rpc.policy.stored_files import PARTS_MAX, StoredFiles
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint, current_type
 

@@ -21,7 +21,7 @@ from kvstore.member.rpc.fairness.scheduler import Call
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError, quota_exceeded
 from kvstore.member.rpc.policy.rollout_rules import check_rollout_rules
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.shared.policy.checker import Checker, Value, ViolationError, checks_values, key_text
+from kvstore.schemas.checker import Checker, Value, ViolationError, checks_values, key_text
 from kvstore.store.apply.policies import changed_since, is_affected
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import NO_METADATA, Body, Kind, WriteMetadata

@@ -36,7 +36,7 @@ from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.readers.turns import Turns
 from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.shared.policy.checker import ViolationError, key_text
+from kvstore.schemas.checker import ViolationError, key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.store.auth.ranges import Coverage

@@ -38,7 +38,7 @@ from kvstore.member.rpc.rollouts.status import States, StatusReader
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.rollouts import messages
-from kvstore.shared.policy.checker import ViolationError
+from kvstore.schemas.checker import ViolationError
 from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind

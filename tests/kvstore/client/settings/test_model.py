@@ -20,8 +20,8 @@ from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model
 from kvstore.documents.parsing.reader import read_file
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy, Violation
 
 

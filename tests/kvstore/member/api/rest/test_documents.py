@@ -10,7 +10,7 @@ from kvstore import types as t
 from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads import documents
-from kvstore.shared.policy.document import build_document
+from kvstore.schemas.document import build_document
 from kvstore.types.readers import FAILING_SECONDS
 from tests.kvstore.member.api.rest.document_layers import LAYERS, PORT, SHOP, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient

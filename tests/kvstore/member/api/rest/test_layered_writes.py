@@ -4,7 +4,7 @@ import asyncio
 import json
 from typing import Any
 
-from kvstore.shared.policy.missing import MISSING_MAX
+from kvstore.schemas.missing import MISSING_MAX
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster

@@ -22,8 +22,8 @@ from kvstore.member.rpc.document_reads import documents
 from kvstore.member.rpc.document_reads.snapshot import Snapshot
 from kvstore.member.rpc.document_reads.views import ConfigViews, SharedView
 from kvstore.member.rpc.stored_layers import StoredLayer, StoredLayers
-from kvstore.shared.policy import checker, layer_cache
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas import checker, layer_cache
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.shared.runtime.result_cache import ResultCache
 from tests.kvstore.member.api import rest_client

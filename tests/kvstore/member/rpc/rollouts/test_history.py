@@ -15,7 +15,7 @@ from kvstore.member.rpc.audit import AuditInterceptor, AuditLog
 from kvstore.member.rpc.audit_record import AuditLine
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.records.rollouts import HISTORY, logged_reason
-from kvstore.shared.policy.checker import ViolationError
+from kvstore.schemas.checker import ViolationError
 from kvstore.store.mvcc.keyrange import prefix_end
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in

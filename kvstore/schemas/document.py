@@ -12,12 +12,12 @@ from kvstore.documents.explanation import Explanation, explain
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import encode_document
 from kvstore.documents.schema_shape import Shape
-from kvstore.shared.policy.layer_cache import CachedStacks, LayerCache
-from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.schemas.layer_cache import CachedStacks, LayerCache
+from kvstore.schemas.time_limit import TimeLimit
 from kvstore.types import Policy, Violation, schema_rules
 
 if TYPE_CHECKING:
-    from kvstore.shared.policy.validator import PolicyValidator
+    from kvstore.schemas.validator import PolicyValidator
 
 DOCUMENT_SECONDS: Final = 10.0
 """The CPU time limit for merging, validating and encoding one document."""

@@ -3,8 +3,8 @@
 import json
 from typing import Any
 
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy, Violation
 
 

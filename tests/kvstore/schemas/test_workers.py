@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from kvstore.errors import ErrorKind, KvError
-from kvstore.shared.policy import workers
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.workers import Workers
+from kvstore.schemas import workers
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.workers import Workers
 
 
 class ManualLane:

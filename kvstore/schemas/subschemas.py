@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from kvstore.documents.schema_shape import type_name
-from kvstore.shared.policy.keywords import declared_schemas, find_errors
-from kvstore.shared.policy.schema import Node, Schema, in_place
-from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.schemas.keywords import declared_schemas, find_errors
+from kvstore.schemas.schema import Node, Schema, in_place
+from kvstore.schemas.time_limit import TimeLimit
 
 _IMPLIED_TYPES: Final = {
     "object": ("properties", "patternProperties", "additionalProperties", "required"),

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.errors import ErrorKind
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 
 if TYPE_CHECKING:
     from wal.interfaces import Lane

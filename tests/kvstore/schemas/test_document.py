@@ -20,9 +20,9 @@ from kvstore.documents import output
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import FORMATS, encode_document
 from kvstore.documents.values import parse_document
-from kvstore.shared.policy.document import InvalidDocument, build_document
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.document import InvalidDocument, build_document
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.validator import PolicyValidator
 from tests.support.documents import (
     as_bytes,
     built,

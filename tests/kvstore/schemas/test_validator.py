@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, ConfigDict, Field
 
 from kvstore.member.api.policy_formats import FORMATS
-from kvstore.shared.policy.keywords import find_errors
-from kvstore.shared.policy.schema import SchemaError, compile_schema
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.keywords import find_errors
+from kvstore.schemas.schema import SchemaError, compile_schema
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy
-from tests.kvstore.shared.policy.support import described, validator_of
+from tests.kvstore.schemas.support import described, validator_of
 
 
 class Level(enum.Enum):

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from kvstore.shared.policy.formats import FORMATS
-from kvstore.shared.policy.time_limit import TimeLimit
-from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.schemas.formats import FORMATS
+from kvstore.schemas.time_limit import TimeLimit
+from kvstore.schemas.validator import PolicyValidator
 from kvstore.types import Policy
 
 EXAMPLES = {

@@ -12,9 +12,9 @@ import jsonschema
 from jsonschema import ValidationError
 
 from kvstore.documents.layers import UNCHECKED
-from kvstore.shared.policy.formats import FORMATS
-from kvstore.shared.policy.schema import Node, Schema
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.formats import FORMATS
+from kvstore.schemas.schema import Node, Schema
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 
 ERRORS_MAX: Final = 100
 """The maximum number of errors collected for a value, or for one alternative of a union."""

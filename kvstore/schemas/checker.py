@@ -5,15 +5,15 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvstore.errors import ErrorKind, KvError
-from kvstore.shared.policy.missing import already_missing
-from kvstore.shared.policy.scope import ParsedLayer, PrefixValues, is_folder
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.shared.policy.workers import SLOW_SECONDS, Step, Workers
+from kvstore.schemas.missing import already_missing
+from kvstore.schemas.scope import ParsedLayer, PrefixValues, is_folder
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.schemas.workers import SLOW_SECONDS, Step, Workers
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.types import Policy, Violation
 
 if TYPE_CHECKING:
-    from kvstore.shared.policy.validator import FormatCheck, PolicyValidator
+    from kvstore.schemas.validator import FormatCheck, PolicyValidator
 
 type Formats = Mapping[str, "FormatCheck"]
 
@@ -228,8 +228,8 @@ class Checker:
         self, policy: Policy, limit: TimeLimit, *, check_schema: bool = False
     ) -> PolicyValidator:
         # Imported lazily: jsonschema is slow to load, and many clusters have no schema.
-        from kvstore.shared.policy.schema import SchemaError
-        from kvstore.shared.policy.validator import PolicyValidator
+        from kvstore.schemas.schema import SchemaError
+        from kvstore.schemas.validator import PolicyValidator
 
         if policy.format and policy.format not in self._formats:
             raise ErrorKind.INVALID_POLICY.detailed(f"unsupported format {policy.format!r}")

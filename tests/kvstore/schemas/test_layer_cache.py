@@ -1,6 +1,6 @@
 """The cache keeps the layers that have readers, and degrades gradually at its limit."""
 
-from kvstore.shared.policy.layer_cache import LayerCache, ResultKind
+from kvstore.schemas.layer_cache import LayerCache, ResultKind
 from kvstore.shared.runtime.result_cache import ENTRY_BYTES
 
 PARSED = ResultKind[str]()

@@ -21,13 +21,13 @@ from kvstore.documents.values import (
     parse_scalar,
     without_newline,
 )
-from kvstore.shared.policy.keywords import find_errors
-from kvstore.shared.policy.messages import describe, pointer, printable
-from kvstore.shared.policy.review import review_schema
-from kvstore.shared.policy.schema import Schema, compile_schema
-from kvstore.shared.policy.scope import ParsedLayer
-from kvstore.shared.policy.subschemas import Navigator
-from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.schemas.keywords import find_errors
+from kvstore.schemas.messages import describe, pointer, printable
+from kvstore.schemas.review import review_schema
+from kvstore.schemas.schema import Schema, compile_schema
+from kvstore.schemas.scope import ParsedLayer
+from kvstore.schemas.subschemas import Navigator
+from kvstore.schemas.time_limit import TimeLimit
 from kvstore.types import Policy, Violation, is_secret_value
 
 type FormatCheck = Callable[[bytes, bytes], str]

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
-from kvstore.shared.policy.formats import FORMATS
-from kvstore.shared.policy.keywords import KEYWORDS
-from kvstore.shared.policy.messages import printable
-from kvstore.shared.policy.schema import WITH_SUBSCHEMAS, Node, Schema
+from kvstore.schemas.formats import FORMATS
+from kvstore.schemas.keywords import KEYWORDS
+from kvstore.schemas.messages import printable
+from kvstore.schemas.schema import WITH_SUBSCHEMAS, Node, Schema
 
 _NAMES_MAX: Final = 5
 _NO_RULES: Final[tuple[tuple[str, object], ...]] = (("type", "object"), ("required", []))

@@ -7,8 +7,8 @@ import pytest
 from pydantic import BaseModel, Field
 
 from kvstore.documents.values import DEPTH_MAX
-from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from tests.kvstore.shared.policy.support import described, validator_of
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from tests.kvstore.schemas.support import described, validator_of
 
 LEVELS = DEPTH_MAX // 2 - 1
 """Each level of a rule is an object and an array."""

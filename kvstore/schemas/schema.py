@@ -13,7 +13,7 @@ import referencing.exceptions
 import referencing.jsonschema
 import regex
 
-from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.schemas.time_limit import TimeLimit
 
 _SINGLE: Final = frozenset(
     (
