@@ -14,13 +14,13 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import ConfigError, LostStateError
+from kvstore.member.backup.live_directory import READ_ERRORS, read_administration
+from kvstore.member.backup.quorum_recovery import examine, plan_start
 from kvstore.member.config import tls_ports
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.daemon import CallRecorder, real_environment
 from kvstore.member.listener_checks import check_peer_ports, client_warnings, listen_errors
 from kvstore.member.node.auth_worker import new_tokens
-from kvstore.member.node.backup.live_directory import READ_ERRORS, read_administration
-from kvstore.member.node.backup.quorum_recovery import examine, plan_start
 from kvstore.member.node.identity import founding_identity
 from kvstore.member.node.initial_password import read_password
 from kvstore.member.node.node import Environment

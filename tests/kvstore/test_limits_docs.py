@@ -10,7 +10,7 @@ from kvstore.member.api.limits import DOCUMENT_VALUES_MAX, ApiLimits
 from kvstore.member.api.rest.query import WAIT_SECONDS_MAX
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
 from kvstore.member.node import layers, lease_manager, login_queue, node
-from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
+from kvstore.member.node.snapshots.snapshot_export import EXPORTS_MAX
 from kvstore.member.rpc import lock_waiters, maintenance, renewal_batches
 from kvstore.member.rpc.credentials import failed_logins
 from kvstore.member.rpc.documents import editor

@@ -2,7 +2,7 @@
 
 import hashlib
 
-from kvstore.member.node.backup.file import padded
+from kvstore.member.node.snapshots.snapshot_export import padded
 from kvstore.types import PutRequest
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
 from tests.kvstore.store.apply.support import Rig, captured

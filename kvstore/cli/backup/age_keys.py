@@ -94,7 +94,7 @@ def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
 
 
 def _parse_recipients(_context: object, _option: object, keys: Sequence[str]) -> list[Any]:
-    from kvstore.member.node.backup.encryption import parse_recipients
+    from kvstore.member.backup.encryption import parse_recipients
 
     try:
         return [recipient for text in keys for recipient in parse_recipients(text)]
@@ -103,7 +103,7 @@ def _parse_recipients(_context: object, _option: object, keys: Sequence[str]) ->
 
 
 def _read_recipients(path: Path) -> list[Any]:
-    from kvstore.member.node.backup.encryption import read_recipients
+    from kvstore.member.backup.encryption import read_recipients
 
     try:
         return read_recipients(path)
@@ -126,7 +126,7 @@ def _has_encrypted_member(client: Client) -> bool:
 
 
 def _read_identities(_context: object, _option: object, paths: tuple[str, ...]) -> list[Any]:
-    from kvstore.member.node.backup.encryption import read_identities
+    from kvstore.member.backup.encryption import read_identities
 
     identities = []
     for path in paths:
@@ -154,7 +154,7 @@ def or_cluster_key(identities: Sequence[Any], member_file: str | None = None) ->
 
     ``member_file`` is a member's ``--config-file``, which may still be in the cluster's directory.
     """
-    from kvstore.member.node.backup.encryption import read_identities
+    from kvstore.member.backup.encryption import read_identities
 
     if identities:
         return identities

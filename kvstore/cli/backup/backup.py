@@ -24,7 +24,7 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
 from kvstore.errors import KvstoreError
-from kvstore.member.node.backup.create import (
+from kvstore.member.backup.create import (
     BackupInfo,
     BackupSource,
     Retention,
@@ -34,8 +34,8 @@ from kvstore.member.node.backup.create import (
     outdated,
     take,
 )
-from kvstore.member.node.backup.destinations import BackupDestination, open_destination
-from kvstore.member.node.backup.metrics import BackupMetrics
+from kvstore.member.backup.destinations import BackupDestination, open_destination
+from kvstore.member.backup.metrics import BackupMetrics
 from kvstore.tools.common.hints import describe_error
 from kvstore.types import ResponseHeader
 from wal.disk import OsDisk

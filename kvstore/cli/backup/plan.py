@@ -6,11 +6,11 @@ from typing import Final
 
 from kvstore.cli.backup.restore import no_loop
 from kvstore.cli.common.escaping import escape_text
+from kvstore.member.backup.live_directory import READ_ERRORS
+from kvstore.member.backup.outline import Outline, read_outline
+from kvstore.member.backup.quorum_recovery import member_directory
+from kvstore.member.backup.seed import with_former_voters
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup.live_directory import READ_ERRORS
-from kvstore.member.node.backup.outline import Outline, read_outline
-from kvstore.member.node.backup.quorum_recovery import member_directory
-from kvstore.member.node.backup.seed import with_former_voters
 from kvstore.store.apply import StateMachine
 from kvstore.tools.common.retry import print_status
 from wal.disk import OsDisk

@@ -12,7 +12,7 @@ import click
 from kvstore.cli.common.param_types import option_group
 
 if TYPE_CHECKING:
-    from kvstore.member.node.backup.file import Backup, Summary
+    from kvstore.member.backup.file import Backup, Summary
     from wal.encryption import Keyring
     from wal.interfaces import Disk
 
@@ -47,8 +47,8 @@ class BackupReader:
         self, identities: Sequence[Any], log_of: str, revision: int | None, moment: str | None
     ) -> None:
         # Imported here because `kvstore snapshot save` does not need the server's modules.
-        from kvstore.member.node.backup.point_in_time import PointInTimeReader
-        from kvstore.member.node.backup.replay import ReplayBound
+        from kvstore.member.backup.point_in_time import PointInTimeReader
+        from kvstore.member.backup.replay import ReplayBound
 
         until = ReplayBound(revision or 0, 0 if moment is None else _milliseconds(moment))
         self.identities = identities

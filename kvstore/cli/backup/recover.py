@@ -37,13 +37,11 @@ from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
 from kvstore.client import Client, is_transient
 from kvstore.errors import KvError, KvstoreError
-from kvstore.member.config.server import ServerConfig
-from kvstore.member.config.sources import load
-from kvstore.member.node.backup import BUMP_REVISION
-from kvstore.member.node.backup.file import Backup
-from kvstore.member.node.backup.live_directory import read_administration, read_with_retries
-from kvstore.member.node.backup.outline import Outline
-from kvstore.member.node.backup.quorum_recovery import (
+from kvstore.member.backup import BUMP_REVISION
+from kvstore.member.backup.file import Backup
+from kvstore.member.backup.live_directory import read_administration, read_with_retries
+from kvstore.member.backup.outline import Outline
+from kvstore.member.backup.quorum_recovery import (
     Survivor,
     examine,
     member_directory,
@@ -51,8 +49,10 @@ from kvstore.member.node.backup.quorum_recovery import (
     own_member,
     recover_state,
 )
-from kvstore.member.node.backup.restore import check_unused, restore_state
-from kvstore.member.node.backup.seed import clock_revision
+from kvstore.member.backup.restore import check_unused, restore_state
+from kvstore.member.backup.seed import clock_revision
+from kvstore.member.config.server import ServerConfig
+from kvstore.member.config.sources import load
 from kvstore.member.node.storage.archive import is_of_former_cluster
 from kvstore.member.node.storage.bootstrap import layout
 from kvstore.shared.http.addresses import is_https

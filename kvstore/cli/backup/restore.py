@@ -20,8 +20,8 @@ from kvstore.member.config.sources import load
 from kvstore.shared.http.addresses import is_https
 
 if TYPE_CHECKING:
+    from kvstore.member.backup.restore import Restored, StateFileReader
     from kvstore.member.config.server import ServerConfig
-    from kvstore.member.node.backup.restore import Restored, StateFileReader
 
 
 cluster_options: Final = option_group(
@@ -74,7 +74,7 @@ def restore_member(
     **options: str | None,
 ) -> Restored:
     """Create a member's data directory from a file, and print how to start the member."""
-    from kvstore.member.node.backup.restore import restore as restore_into
+    from kvstore.member.backup.restore import restore as restore_into
     from wal.disk import OsDisk
 
     if bool(bump_revision) != mark_compacted:

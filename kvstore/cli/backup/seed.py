@@ -25,14 +25,14 @@ from kvstore.cli.backup.restore import (
 )
 from kvstore.cli.backup.running_member import UnstoppableError, member_pid, stop_member
 from kvstore.errors import KvstoreError
+from kvstore.member.backup import seed
+from kvstore.member.backup.destinations import read_path_or_url
+from kvstore.member.backup.file import Backup
+from kvstore.member.backup.outline import outline_backup
+from kvstore.member.backup.quorum_recovery import member_directory
+from kvstore.member.backup.restore import check_unused
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import checked_url
-from kvstore.member.node.backup import seed
-from kvstore.member.node.backup.destinations import read_path_or_url
-from kvstore.member.node.backup.file import Backup
-from kvstore.member.node.backup.outline import outline_backup
-from kvstore.member.node.backup.quorum_recovery import member_directory
-from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.identity import derive
 from kvstore.member.node.startup.known_cluster import forbid_founding
 from kvstore.member.node.storage.bootstrap import layout, log_options

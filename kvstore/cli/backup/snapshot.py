@@ -26,7 +26,7 @@ from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, res
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.client import Client
-from kvstore.member.node.backup import BUMP_REVISION
+from kvstore.member.backup import BUMP_REVISION
 from kvstore.shared.runtime.portable import set_mode
 from kvstore.util.sizes import format_size
 from wal.durability import sync_directory, sync_file
@@ -61,7 +61,7 @@ def save(client: Client, file: str, encryption: Encryption) -> None:
     try:
         with survivor_advice(), open(part, "wb", opener=_open_private) as sink:
             if recipients:
-                from kvstore.member.node.backup.encryption import encrypt
+                from kvstore.member.backup.encryption import encrypt
 
                 encrypt(fetch, recipients, sink.write)
             else:
@@ -96,7 +96,7 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
     s3://bucket/path/name.
     """
     # Imported here because `kvstore snapshot save` does not need the server's modules.
-    from kvstore.member.node.backup.destinations import summarize_path_or_url
+    from kvstore.member.backup.destinations import summarize_path_or_url
     from wal.disk import OsDisk
 
     with disk_errors(file):

@@ -16,7 +16,7 @@ from kvstore.util.sizes import format_size
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import Listing
-    from kvstore.member.node.backup.streams import Read
+    from kvstore.member.backup.streams import Read
 
 
 PROGRESS_BYTES: Final = 50_000_000
@@ -38,9 +38,9 @@ class BackupSource(NamedTuple):
         """
         # Imported lazily: without a backup, the commands do not need the server's modules.
         from kvstore.cli.backup.restore import disk_errors, no_loop
-        from kvstore.member.node.backup.destinations import open_path_or_url
-        from kvstore.member.node.backup.encryption import decrypting
-        from kvstore.member.node.backup.prefix import read_prefix
+        from kvstore.member.backup.destinations import open_path_or_url
+        from kvstore.member.backup.encryption import decrypting
+        from kvstore.member.backup.prefix import read_prefix
         from wal.disk import OsDisk
 
         path = self.path

@@ -25,8 +25,8 @@ import msgspec
 
 from kvstore.errors import StateError
 from kvstore.member.api.grpc.decode import BadMessage, decode
+from kvstore.member.backup.file import DIGEST_BYTES, Backup, digest_of, new_loader
 from kvstore.member.etcd_import.bbolt import HINT, Database
-from kvstore.member.node.backup.file import DIGEST_BYTES, Backup, digest_of, new_loader
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.store.apply import SnapshotLoader, StateMachine
 from kvstore.store.apply.snapshot_format import FORMAT_WITHOUT_TIMES, Tag

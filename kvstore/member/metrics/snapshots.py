@@ -11,8 +11,8 @@ from kvstore.member.metrics.definition import (
     histogram,
     histogram_samples,
 )
-from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.snapshots.manager import SnapshotManager
+from kvstore.member.node.snapshots.snapshot_export import SnapshotExports
 from kvstore.member.node.snapshots.stats import MemberTransfers
 from kvstore.member.node.status import NodeStatus
 from kvstore.util.prometheus import labels

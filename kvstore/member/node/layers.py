@@ -9,7 +9,6 @@ from collections.abc import Callable
 from functools import partial
 
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.gateway_history import GatewayHistory
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.internal_proposals import InternalProposals
@@ -50,6 +49,7 @@ from kvstore.member.node.replication.rtt import RoundTrips
 from kvstore.member.node.replication.voter_clocks import VoterClocks
 from kvstore.member.node.revocations import Revocations
 from kvstore.member.node.snapshots.manager import SnapshotManager
+from kvstore.member.node.snapshots.snapshot_export import SnapshotExports
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.storage import bootstrap, quarantine
 from kvstore.member.node.storage.directory_watch import DirectoryWatch

@@ -10,10 +10,10 @@ from typing import Any, Final
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES
-from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.formatting import alarm_name
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
+from kvstore.member.node.snapshots.snapshot_export import SnapshotExports
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.waiter import call_async

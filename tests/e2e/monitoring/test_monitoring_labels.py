@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from kvstore.client import Client
-from kvstore.member.node.backup.metrics import BackupMetrics
+from kvstore.member.backup.metrics import BackupMetrics
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
 from tests.e2e.prometheus import RULES

@@ -14,9 +14,9 @@ from kvstore.cli.backup.restore import no_loop
 from kvstore.cli.init import commands
 from kvstore.client.config import from_file
 from kvstore.errors import ConfigError
+from kvstore.member.backup.file import Backup, new_machine
+from kvstore.member.backup.restore import restore_state
 from kvstore.member.config.sources import load
-from kvstore.member.node.backup.file import Backup, new_machine
-from kvstore.member.node.backup.restore import restore_state
 from kvstore.member.node.identity import LOCKED_ROOT
 from kvstore.member.node.root_reset import request_path
 from kvstore.shared.http.tls.contexts import dial_context, server_context

@@ -10,8 +10,8 @@ from kvstore.cli.backup.point_in_time import BackupReader
 from kvstore.cli.backup.restore import member_config
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
-from kvstore.member.node.backup.file import new_machine
-from kvstore.member.node.backup.outline import Outline
+from kvstore.member.backup.file import new_machine
+from kvstore.member.backup.outline import Outline
 from kvstore.types import Member, StatusResponse
 from tests.support.backups import SAVED
 from wal.disk import OsDisk

@@ -8,7 +8,7 @@ import pytest
 from kvstore import types as t
 from kvstore.cli.backup import seed
 from kvstore.cli.backup.restore import no_loop
-from kvstore.member.node.backup.file import new_machine, read_backup
+from kvstore.member.backup.file import new_machine, read_backup
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.new_cluster import enable_initial_auth
 from kvstore.store.apply.snapshot_format import FORMAT

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.cli.backup.restore import no_loop
-from kvstore.member.node.backup.file import read_backup
+from kvstore.member.backup.file import read_backup
 from kvstore.types import AlarmAction, AlarmRequest, AlarmType
 from tests.kvstore.store.apply.support import captured
 from tests.support.backups import PLAIN, SAVED, SENT, rig, snapshot_file

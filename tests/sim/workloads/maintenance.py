@@ -4,7 +4,7 @@ import hashlib
 from typing import TYPE_CHECKING
 
 import kvstore.types as t
-from kvstore.member.node.backup.file import read_backup
+from kvstore.member.backup.file import read_backup
 from kvstore.store.watch.events import make_event
 from tests.checking.violation import ViolationError
 from tests.sim.feed import collect

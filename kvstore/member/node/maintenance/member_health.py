@@ -20,11 +20,11 @@ from kvstore.health.setup_warnings import RETENTION_FLAG
 from kvstore.health.token_checks import TOKENS_REPORTED_MAX
 from kvstore.member.config.exposure import exposure_of
 from kvstore.member.config.server import ServerConfig, field_of
-from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.maintenance.build import BUILD
 from kvstore.member.node.maintenance.prefix_quotas import PrefixQuotas
 from kvstore.member.node.maintenance.upkeep import Upkeep
 from kvstore.member.node.replication.driver import Driver
+from kvstore.member.node.snapshots.snapshot_export import SnapshotExports
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.storage.bootstrap import layout
 from kvstore.member.node.storage.rebuild import Rebuild

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from kvstore.member.node.backup.snapshot_export import SnapshotExports
 from kvstore.member.node.peer_notes import Topic
+from kvstore.member.node.snapshots.snapshot_export import SnapshotExports
 from kvstore.member.node.status import NodeStatus
 
 

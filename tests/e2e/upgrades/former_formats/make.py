@@ -43,7 +43,7 @@ from kvstore.changes.grants import prefix_permissions
 from kvstore.cli.serve.cluster_nodes import plan
 from kvstore.client import Client
 from kvstore.errors import KvError
-from kvstore.member.node.backup.file import read_backup
+from kvstore.member.backup.file import read_backup
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import READY_SECONDS, Member, Program, environment, start_all, wait_for

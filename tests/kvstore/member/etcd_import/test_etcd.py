@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.member.api.grpc.encode import encode
+from kvstore.member.backup.file import Backup
 from kvstore.member.etcd_import.bbolt import HINT
 from kvstore.member.etcd_import.etcd import EtcdReader, _Lease, _Role, _User
-from kvstore.member.node.backup.file import Backup
 from kvstore.types import (
     AlarmMember,
     AlarmType,

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import StateError
-from kvstore.member.node.backup.file import read_backup
+from kvstore.member.backup.file import read_backup
 from kvstore.store.apply import hash_state
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.store.apply.support import captured

@@ -8,10 +8,10 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from kvstore.errors import ConfigError, KvError
-from kvstore.member.node.backup.create import BackupSource, Retention, newest, take
-from kvstore.member.node.backup.destinations import BackupDestination, open_destination
-from kvstore.member.node.backup.file import summarize
-from kvstore.member.node.backup.streams import Fetch
+from kvstore.member.backup.create import BackupSource, Retention, newest, take
+from kvstore.member.backup.destinations import BackupDestination, open_destination
+from kvstore.member.backup.file import summarize
+from kvstore.member.backup.streams import Fetch
 from kvstore.types import PutRequest
 from tests.kvstore.store.apply.support import captured
 from tests.support.backups import PLAIN, SENT, rig, snapshot_file

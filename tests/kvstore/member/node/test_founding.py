@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from kvstore.errors import ConfigError
+from kvstore.member.backup.restore import check_unused
 from kvstore.member.config.tls import TlsConfig
-from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.startup import join
 from kvstore.member.node.startup.known_cluster import KnownCluster
 from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS

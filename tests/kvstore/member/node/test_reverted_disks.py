@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.errors import DivergedError
 from raft.errors import LogConflictError
-from tests.kvstore.member.node.backup.support import copy_of
+from tests.kvstore.member.backup.support import copy_of
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 from tests.support.virtual_loop import VirtualLoop, run_virtual

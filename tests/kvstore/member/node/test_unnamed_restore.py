@@ -6,9 +6,9 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ConfigError
+from kvstore.member.backup.restore import restore
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup.restore import restore
-from tests.kvstore.member.node.backup.support import BACKUP, lose_all, put
+from tests.kvstore.member.backup.support import BACKUP, lose_all, put
 from tests.kvstore.member.node.support import with_config
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -7,7 +7,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
-from kvstore.member.node.backup.replay import ReplayBound, replay
+from kvstore.member.backup.replay import ReplayBound, replay
 from kvstore.member.node.replication import steady_clock
 from kvstore.member.node.transport.peers import CallReply
 from kvstore.store.commands import decode

@@ -11,10 +11,10 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.node.backup import snapshot_export
-from kvstore.member.node.backup.file import read_backup
-from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
+from kvstore.member.backup.file import read_backup
 from kvstore.member.node.membership.leader_transfer import POLL_SECONDS
+from kvstore.member.node.snapshots import snapshot_export
+from kvstore.member.node.snapshots.snapshot_export import EXPORTS_MAX
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.maintenance import HASHES_MAX, SNAPSHOT_CHUNK_BYTES
 from tests.support.cluster import Cluster

@@ -6,7 +6,7 @@ import pytest
 
 from kvstore.client import op
 from kvstore.errors import ErrorKind, KvError, StateError
-from kvstore.member.node.backup.replay import ReplayBound, replay
+from kvstore.member.backup.replay import ReplayBound, replay
 from kvstore.store import commands
 from kvstore.store.apply import RunOutcome, policies
 from kvstore.store.auth.identity import SYSTEM, Identity

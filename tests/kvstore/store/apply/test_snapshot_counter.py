@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.member.node.backup.file import new_loader
+from kvstore.member.backup.file import new_loader
 from kvstore.types import CompactionRequest, DeleteRangeRequest, PutRequest
 from kvstore.util.time_slicing import finish
 from tests.kvstore.store.apply.support import Rig

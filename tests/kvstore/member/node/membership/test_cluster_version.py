@@ -9,12 +9,12 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError, UnsupportedStateError
+from kvstore.member.backup.restore import restore
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup.restore import restore
 from kvstore.member.rpc.context import CallContext
 from kvstore.store.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES
 from kvstore.store.command_formats import BASELINE
-from tests.kvstore.member.node.backup.support import BACKUP, DATA, lose_all, put
+from tests.kvstore.member.backup.support import BACKUP, DATA, lose_all, put
 from tests.kvstore.member.node.maintenance.support import CHECKED, QUOTAS, error_of, fill_quota
 from tests.kvstore.member.node.support import LOG_HELD_SECONDS, add_replica
 from tests.support.cluster import Cluster

@@ -10,15 +10,15 @@ from kvstore import types as t
 from kvstore.errors import DivergedError, ErrorKind, KvError, StateError
 from kvstore.health.models import ClusterHealth
 from kvstore.member import metrics
-from kvstore.member.node.backup.file import new_machine
-from kvstore.member.node.backup.quorum_recovery import examine
+from kvstore.member.backup.file import new_machine
+from kvstore.member.backup.quorum_recovery import examine
 from kvstore.member.node.membership.freshness import STALE_ELECTIONS
 from kvstore.member.node.membership.reconfig_check import REPLICAS_MAX
 from kvstore.member.node.state_hashes import NOTE_EVERY
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.store.apply.snapshot_sections import SECTIONS
 from kvstore.util.time_slicing import CountedBudget
-from tests.kvstore.member.node.backup.support import DATA, crash, recover
+from tests.kvstore.member.backup.support import DATA, crash, recover
 from tests.kvstore.member.node.maintenance.support import CHECKED, error_of, fill_disk, plant
 from tests.kvstore.member.node.support import add_replica
 from tests.support.cluster import Cluster

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.member.backup.file import read_backup
+from kvstore.member.backup.restore import check_unused
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.daemon import run
-from kvstore.member.node.backup.file import read_backup
-from kvstore.member.node.backup.restore import check_unused
 from kvstore.member.node.storage.data_dir import check_not_foreign, has_log
 from raft.types import Configuration, Index, SnapshotMeta, Term
 from tests.support.memory_disk import MemoryDisk

@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.member.node.backup.quorum_recovery import examine
+from kvstore.member.backup.quorum_recovery import examine
 from kvstore.member.rpc.records.rollouts import ROLLOUTS, encode
-from tests.kvstore.member.node.backup.support import DATA, crash, recover
+from tests.kvstore.member.backup.support import DATA, crash, recover
 from tests.kvstore.member.rpc.rollouts.support import (
     planned,
     report,

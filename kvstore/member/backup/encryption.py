@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvstore.errors import ConfigError, StateError
-from kvstore.member.node.backup.streams import Fetch, Read, pipe
+from kvstore.member.backup.streams import Fetch, Read, pipe
 from kvstore.util.text_encoding import decode_text
 
 MAGIC: Final = b"age-encryption.org/"

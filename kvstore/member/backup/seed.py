@@ -22,13 +22,13 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import StateError
+from kvstore.member.backup import BUMP_REVISION
+from kvstore.member.backup.destinations import summarize_path_or_url
+from kvstore.member.backup.file import Backup
+from kvstore.member.backup.quorum_recovery import member_directory
+from kvstore.member.backup.restore import Restored, restore_state
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
-from kvstore.member.node.backup import BUMP_REVISION
-from kvstore.member.node.backup.destinations import summarize_path_or_url
-from kvstore.member.node.backup.file import Backup
-from kvstore.member.node.backup.quorum_recovery import member_directory
-from kvstore.member.node.backup.restore import Restored, restore_state
 from kvstore.member.node.startup.known_cluster import forbid_founding, save_seed_url
 from kvstore.member.node.storage.archive import archive_cluster
 from kvstore.member.node.storage.bootstrap import RESTORING, layout_of

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.errors import KvstoreError
-from kvstore.member.node.backup.quorum_recovery import Survivor, examine, recover_administration
+from kvstore.member.backup.quorum_recovery import Survivor, examine, recover_administration
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.snapshot_excerpt import Excerpt
 from wal.encryption import Keyring

@@ -8,10 +8,10 @@ import msgspec
 import pytest
 
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.member.node.backup.restore import Restored, restore
+from kvstore.member.backup.restore import Restored, restore
 from kvstore.member.node.storage.bootstrap import RESTORING, layout
 from kvstore.types import AlarmType, LeaseRevokeRequest, WatchCreateRequest
-from tests.kvstore.member.node.backup.support import BACKUP, all_kept, backup, lose_all, put
+from tests.kvstore.member.backup.support import BACKUP, all_kept, backup, lose_all, put
 from tests.kvstore.member.node.sample_state import LEASE, populate, propose
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -3,9 +3,9 @@
 import pytest
 
 from kvstore import types as t
-from kvstore.member.node.backup.outline import Outline, read_outline
+from kvstore.member.backup.outline import Outline, read_outline
 from kvstore.types.prefixes import CONSUMERS
-from tests.kvstore.member.node.backup.support import DATA
+from tests.kvstore.member.backup.support import DATA
 from tests.kvstore.member.rpc.keyring import enable
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster

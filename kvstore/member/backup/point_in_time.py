@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 
 from kvstore.errors import ConfigError
-from kvstore.member.node.backup.destinations import open_path_or_url, read_path_or_url
-from kvstore.member.node.backup.encryption import decrypting
-from kvstore.member.node.backup.file import Backup, Summary, read_excerpt
-from kvstore.member.node.backup.live_directory import read_with_retries
-from kvstore.member.node.backup.quorum_recovery import member_directory, read_log
-from kvstore.member.node.backup.replay import ReplayBound, check_replay, replay, state_digest
+from kvstore.member.backup.destinations import open_path_or_url, read_path_or_url
+from kvstore.member.backup.encryption import decrypting
+from kvstore.member.backup.file import Backup, Summary, read_excerpt
+from kvstore.member.backup.live_directory import read_with_retries
+from kvstore.member.backup.quorum_recovery import member_directory, read_log
+from kvstore.member.backup.replay import ReplayBound, check_replay, replay, state_digest
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.storage.bootstrap import layout_of
 from kvstore.shared.runtime.json_log import timestamp

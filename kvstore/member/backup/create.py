@@ -19,10 +19,10 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvstore.errors import Code, KvError
-from kvstore.member.node.backup.destinations import BackupDestination
-from kvstore.member.node.backup.encryption import encrypt
-from kvstore.member.node.backup.file import summarize
-from kvstore.member.node.backup.streams import Fetch, pipe
+from kvstore.member.backup.destinations import BackupDestination
+from kvstore.member.backup.encryption import encrypt
+from kvstore.member.backup.file import summarize
+from kvstore.member.backup.streams import Fetch, pipe
 from wal.errors import CorruptError, disk_error
 
 log = logging.getLogger("kvstore.backup")

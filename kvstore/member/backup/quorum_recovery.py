@@ -5,14 +5,14 @@ from collections.abc import Sequence
 import msgspec
 
 from kvstore.errors import ConfigError, LostStateError
-from kvstore.member.node.backup.file import (
+from kvstore.member.backup.file import (
     Backup,
     new_machine,
     open_backup,
     read_backup,
     read_excerpt,
 )
-from kvstore.member.node.backup.replay import (
+from kvstore.member.backup.replay import (
     ReplayBound,
     replay,
     replay_administration,

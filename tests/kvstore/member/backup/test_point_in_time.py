@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from kvstore.errors import ConfigError, StateError
-from kvstore.member.node.backup.destinations import summarize_path_or_url
-from kvstore.member.node.backup.point_in_time import PointInTimeReader
-from kvstore.member.node.backup.replay import ReplayBound, check_replay, replay
-from kvstore.member.node.backup.restore import restore
+from kvstore.member.backup.destinations import summarize_path_or_url
+from kvstore.member.backup.point_in_time import PointInTimeReader
+from kvstore.member.backup.replay import ReplayBound, check_replay, replay
+from kvstore.member.backup.restore import restore
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.commands import LeaseExpire, encode_run
 from kvstore.types import DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutRequest
 from raft.codec import encode_entry
 from raft.types import Entry, EntryKind, Index, Term
-from tests.kvstore.member.node.backup.support import BACKUP, backup, put
+from tests.kvstore.member.backup.support import BACKUP, backup, put
 from tests.kvstore.store.apply.support import KINDS, Rig, command
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -11,14 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.errors import ConfigError, KvError
+from kvstore.member.backup import seed
+from kvstore.member.backup.file import read_backup
+from kvstore.member.backup.quorum_recovery import examine, recover_state
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup import seed
-from kvstore.member.node.backup.file import read_backup
-from kvstore.member.node.backup.quorum_recovery import examine, recover_state
 from kvstore.member.node.startup.join import find_own_at_seed
 from kvstore.member.node.storage.archive import former_clusters
 from kvstore.types import Member
-from tests.kvstore.member.node.backup.support import (
+from tests.kvstore.member.backup.support import (
     BACKUP,
     DATA,
     all_kept,

@@ -20,8 +20,8 @@ from typing import Final, Protocol
 import msgspec
 
 from kvstore.errors import ConfigError
+from kvstore.member.backup.file import Backup, read_backup
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.backup.file import Backup, read_backup
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity, derive, member_rows
 from kvstore.member.node.storage.archive import archive_cluster
 from kvstore.member.node.storage.bootstrap import (

@@ -11,10 +11,10 @@ from typing import Any
 
 import msgspec
 
-from kvstore.member.node.backup.destinations import open_path_or_url
-from kvstore.member.node.backup.encryption import decrypting
-from kvstore.member.node.backup.file import Summary, survey
-from kvstore.member.node.backup.live_directory import read_administration
+from kvstore.member.backup.destinations import open_path_or_url
+from kvstore.member.backup.encryption import decrypting
+from kvstore.member.backup.file import Summary, survey
+from kvstore.member.backup.live_directory import read_administration
 from kvstore.member.node.identity import LOCKED_ROOT
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.snapshot_excerpt import Excerpt

@@ -1,8 +1,8 @@
 """Reads one prefix from a backup, in memory proportional to that prefix."""
 
 from kvstore.documents.planning.listing import Listing
-from kvstore.member.node.backup.file import read_excerpt
-from kvstore.member.node.backup.streams import Read
+from kvstore.member.backup.file import read_excerpt
+from kvstore.member.backup.streams import Read
 from kvstore.store.apply.snapshot_excerpt import Excerpt
 from kvstore.types import KeyVersion, Policy
 from wal.encryption import NO_KEYS, Keyring

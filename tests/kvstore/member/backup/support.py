@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from kvstore.member.node.backup.quorum_recovery import Survivor, own_member, recover_state
-from kvstore.member.node.backup.restore import restore_state
+from kvstore.member.backup.quorum_recovery import Survivor, own_member, recover_state
+from kvstore.member.backup.restore import restore_state
 from tests.kvstore.member.node.sample_state import LEASE, policy_state
 from tests.support.cluster import Cluster
 from tests.support.host import Host

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from kvstore.errors import ConfigError, KvstoreError
-from kvstore.member.node.backup.encryption import decrypting
-from kvstore.member.node.backup.file import Backup, Summary, load, open_backup, summarize
-from kvstore.member.node.backup.streams import Fetch, Read
+from kvstore.member.backup.encryption import decrypting
+from kvstore.member.backup.file import Backup, Summary, load, open_backup, summarize
+from kvstore.member.backup.streams import Fetch, Read
 from wal.encryption import NO_KEYS, Keyring
 from wal.errors import ForeignError, WalError, disk_error
 from wal.interfaces import Disk

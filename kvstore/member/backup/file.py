@@ -23,8 +23,9 @@ import google_crc32c
 import msgspec
 
 from kvstore.errors import StateError
-from kvstore.member.node.backup import encryption
-from kvstore.member.node.backup.streams import ForwardFile, Read
+from kvstore.member.backup import encryption
+from kvstore.member.backup.streams import ForwardFile, Read
+from kvstore.member.node.snapshots.snapshot_export import padded
 from kvstore.member.node.storage.data_dir import check_not_foreign, how_to_import
 from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.store.apply import SnapshotLoader, StateMachine
@@ -35,7 +36,7 @@ from kvstore.util.time_slicing import CountedBudget, finish
 from wal.encryption import NO_KEYS, Keyring
 from wal.errors import CorruptError, ForeignError
 from wal.etcd_files import HEAD_BYTES, is_etcd_database, is_etcd_segment, is_etcd_snapshot
-from wal.interfaces import SECTOR_BYTES, Disk, File, ReadableFile
+from wal.interfaces import Disk, File, ReadableFile
 from wal.snapshot_file import MAGIC, read_sections
 
 DIGEST_BYTES: Final = 32
@@ -86,11 +87,6 @@ class _NoWatchers:
 
     def publish_range(self, revision: int) -> None:
         """Discard the events."""
-
-
-def padded(size_bytes: int) -> int:
-    """Return the size of a snapshot file after padding."""
-    return -(-size_bytes // SECTOR_BYTES) * SECTOR_BYTES
 
 
 def _offline_states() -> StateFactory:

@@ -4,8 +4,8 @@ An export writes nothing to disk. It pins the versions that it has not sent yet,
 frees them only afterward. The state is encoded twice, because each response includes the number of
 remaining bytes.
 
-The file is padded with zeros to whole sectors (``file.py``), because etcdctl accepts only that
-length plus a SHA-256.
+The file is padded with zeros to whole sectors (``member/backup/file.py``), because etcdctl accepts
+only that length plus a SHA-256.
 """
 
 import asyncio
@@ -14,11 +14,11 @@ from contextlib import aclosing, closing
 from typing import Final
 
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.node.backup.file import padded
 from kvstore.member.node.sliced_task import PAUSE_SECONDS
 from kvstore.member.node.snapshots.manager import SnapshotManager
 from kvstore.store.apply import Capture
 from kvstore.util.time_slicing import ClockBudget
+from wal.interfaces import SECTOR_BYTES
 from wal.snapshot_file import FOOT_BYTES, SECTION_HEADER_BYTES, SnapshotEncoder
 
 EXPORTS_MAX: Final = 4
@@ -27,6 +27,11 @@ STALL_SECONDS_MAX: Final = 120.0
 """An export ends if its client reads nothing for this long, because it blocks compaction."""
 CHUNK_BYTES: Final = 256 * 1024
 SLICE_SECONDS: Final = 0.001
+
+
+def padded(size_bytes: int) -> int:
+    """Return the size of a snapshot file after padding."""
+    return -(-size_bytes // SECTOR_BYTES) * SECTOR_BYTES
 
 
 class SnapshotExports:

@@ -6,12 +6,12 @@ import msgspec
 import pytest
 
 from kvstore.errors import ConfigError, DivergedError
-from kvstore.member.node.backup.quorum_recovery import (
+from kvstore.member.backup.quorum_recovery import (
     examine,
     newest,
 )
 from kvstore.member.node.storage import quarantine
-from tests.kvstore.member.node.backup.support import DATA, all_kept, copy_of, crash, recover
+from tests.kvstore.member.backup.support import DATA, all_kept, copy_of, crash, recover
 from tests.kvstore.member.node.sample_state import populate
 from tests.support.cluster import Cluster
 from tests.support.memory_disk import PowerCutError

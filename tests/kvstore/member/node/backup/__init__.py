@@ -1,1 +1,0 @@
-"""Tests for ``kvstore.member.node.backup``."""
