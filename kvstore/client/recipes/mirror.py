@@ -13,8 +13,8 @@ import msgspec
 from kvstore.atomic_file import replace_file
 from kvstore.client.models import Change, Item, Resynced, quote_key
 from kvstore.client.recipes.cache_thread import CacheThread
-from kvstore.client.settings.config_view import is_access_denied
 from kvstore.client.transport.base import Failover, Rest
+from kvstore.client.transport.retry import is_access_denied
 from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run, run_callback
 from kvstore.client.watch.follower import RangeFollower

@@ -11,13 +11,13 @@ from kvstore.client.models import quote_key
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.settings.config_cache import CachedView, ConfigCache
 from kvstore.client.settings.config_reporter import ReportSender, sessions_in_use
-from kvstore.client.settings.config_view import ConfigView, ViewReader, is_access_denied
+from kvstore.client.settings.config_view import ConfigView, ViewReader
 from kvstore.client.settings.turns import Turns
 from kvstore.client.settings.workers import join_parent, join_program
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.order import PAUSE_SECONDS_MAX
-from kvstore.client.transport.retry import UnreachableError
+from kvstore.client.transport.retry import UnreachableError, is_access_denied
 from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
 from kvstore.client.watch.status import FollowStatus, OnStatus

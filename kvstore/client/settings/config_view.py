@@ -15,12 +15,11 @@ from kvstore.client.settings.document_rules import DocumentRule, read_rules
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import Connection, Failover, Rest, headers
-from kvstore.client.transport.error_text import names_certificate_alert
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 
 WAIT_SECONDS: Final = 10
@@ -29,7 +28,6 @@ SLACK_SECONDS: Final = 4
 PROBE_SECONDS: Final = 30
 """How often to check whether a cluster without views, such as etcd, has been replaced."""
 
-_DENIED_CODES: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT)
 """As in etcd, a wrong password or a missing user is an invalid argument."""
 
 
@@ -84,15 +82,6 @@ class ConfigView(msgspec.Struct, frozen=True):
 def is_unsupported(error: KvError) -> bool:
     """Return whether the cluster lacks views and reports: it is etcd, or must raise its format."""
     return is_unknown_call(error) or ErrorKind.UPGRADE_REQUIRED.matches(error)
-
-
-def is_access_denied(error: KvError) -> bool:
-    """Return whether the cluster rejected the caller, as opposed to being unable to serve it."""
-    return (
-        error.code in _DENIED_CODES
-        or ErrorKind.NO_PASSWORD_USER.matches(error)
-        or names_certificate_alert(error.message)
-    )
 
 
 class ViewReader:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from kvstore.client.transport.error_text import names_certificate_alert
 from kvstore.errors import RETRYABLE, Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.types.rows import Retry, Row
 
@@ -58,6 +59,7 @@ _CODES_BY_STATUS: Final = {
     503: Code.UNAVAILABLE,
     504: Code.DEADLINE_EXCEEDED,
 }
+_DENIED_CODES: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT)
 
 
 _GATEWAY_HINT: Final = (
@@ -127,6 +129,15 @@ def is_repeatable(row: Row, request: Any) -> bool:
     """Return whether a request may be sent again after an unknown outcome."""
     retry = row.retry
     return retry is Retry.SAFE or (retry is Retry.IF_READ_ONLY and request.is_read_only)
+
+
+def is_access_denied(error: KvError) -> bool:
+    """Return whether the cluster rejected the caller, as opposed to being unable to serve it."""
+    return (
+        error.code in _DENIED_CODES
+        or ErrorKind.NO_PASSWORD_USER.matches(error)
+        or names_certificate_alert(error.message)
+    )
 
 
 def is_unknown_call(error: KvError) -> bool:

@@ -14,9 +14,9 @@ deregistered must get no more requests, however, and a watch shows both cases as
 3. The gateway asks a member every second why the key is gone, and drops a candidate that did not
    merely expire (``_ask``). If the member does not know, as on etcd or after a restore, the gateway
    decides from the lease and the key's history (``_seems_expired``).
-4. The gateway runs each candidate's health check (``_follow``). ``client/discovery/kept.py`` has the
-   candidate's states. It ends when its key or address is registered again, when its check gets no
-   response, or after ``KEEP_SECONDS``.
+4. The gateway runs each candidate's health check (``_follow``). ``client/discovery/kept.py`` has
+   the candidate's states. It ends when its key or address is registered again, when its check gets
+   no response, or after ``KEEP_SECONDS``.
 
 **An example.** ``shop/a`` has a health check, and is its service's only instance::
 

@@ -16,7 +16,7 @@ type _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class _Status(msgspec.Struct):
-    """The fields of a gateway's status (``client/discovery/gateway_status.py``) that drains need."""
+    """The fields that drains need of a gateway's status (``discovery/gateway_status.py``)."""
 
     revisions: dict[str, _Count] = {}
     requests: dict[str, _Count] = {}
