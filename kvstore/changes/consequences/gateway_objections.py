@@ -30,10 +30,10 @@ from kvstore.routes.callers.headers import is_claim_header
 from kvstore.routes.callers.issuers import ISSUERS, read_issuer
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.route_parser import ANYONE, ROUTES, lacks_conditions, read_route
-from kvstore.routes.parsing.sections import lenient_text
 from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
 from kvstore.routes.reach.conflicts import ambiguous_routes
 from kvstore.routes.reach.openings import find_openings
+from kvstore.routes.sections import lenient_text
 from kvstore.routes.table.matchers import is_identity_header
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.util.quoting import escape_text, noun_with_names, some_of

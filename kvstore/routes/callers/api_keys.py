@@ -23,7 +23,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.routes.parsing.sections import Section
+from kvstore.routes.sections import Section
 
 PREFIX: Final = "kvg_"
 """The prefix of generated keys, which lets secret scanners find leaked ones."""

@@ -25,7 +25,7 @@ import msgspec
 from kvstore.routes.callers.consumer import Consumer
 from kvstore.routes.callers.headers import Fields, ReservedHeaders, normalized
 from kvstore.routes.errors import GatewayError
-from kvstore.routes.parsing.sections import Section, lenient_text
+from kvstore.routes.sections import Section, lenient_text
 from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.util.durations import nanoseconds
 

@@ -36,7 +36,7 @@ from kvstore.routes.callers.passwords import (
     PasswordCheck,
 )
 from kvstore.routes.errors import GatewayError
-from kvstore.routes.parsing.sections import lenient_text
+from kvstore.routes.sections import lenient_text
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet

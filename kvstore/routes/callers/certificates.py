@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from kvstore.routes.parsing.sections import Section
+from kvstore.routes.sections import Section
 
 SUBJECT_CHARACTERS_MAX: Final = 1_000
 

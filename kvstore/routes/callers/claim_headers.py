@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from kvstore.routes.callers.headers import CLAIM_PREFIX, Fields, as_lines, encoded_list
-from kvstore.routes.parsing.sections import Section
+from kvstore.routes.sections import Section
 from kvstore.shared.issuers.jwt import InvalidTokenError, Token, claim_at, is_unverified
 
 CLAIM_HEADERS_MAX: Final = 16

@@ -23,7 +23,7 @@ from kvstore.routes.callers.api_keys import ApiKey, read_keys
 from kvstore.routes.callers.certificates import read_certificates
 from kvstore.routes.callers.headers import Fields, as_lines, consumer_fields
 from kvstore.routes.callers.passwords import hash_error
-from kvstore.routes.parsing.sections import Section, reading
+from kvstore.routes.sections import Section, reading
 from kvstore.types import prefixes
 
 CONSUMERS: Final = prefixes.CONSUMERS.decode()

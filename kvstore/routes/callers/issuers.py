@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from kvstore.routes.callers.auth_service import AuthService, is_auth_service, read_auth_service
 from kvstore.routes.callers.claim_headers import read_claim_headers
-from kvstore.routes.parsing.sections import Section, reading
+from kvstore.routes.sections import Section, reading
 from kvstore.shared.issuers.issuer import DEFAULT_ALGORITHMS, LEEWAY_SECONDS, Issuer
 from kvstore.shared.issuers.jwks import (
     ALGORITHMS,

@@ -5,7 +5,7 @@ import re
 from typing import Final
 
 from kvstore.routes.callers.headers import CONSUMER, GROUPS
-from kvstore.routes.parsing.sections import Section
+from kvstore.routes.sections import Section
 from kvstore.routes.table.matchers import METHODS, Conditions, Fields, read_path
 
 HOST: Final = re.compile(r"(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\]")

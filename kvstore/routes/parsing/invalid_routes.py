@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from kvstore.routes.parsing.condition_parser import HOST
 from kvstore.routes.parsing.route_parser import FIELDS
-from kvstore.routes.parsing.sections import lenient_text
+from kvstore.routes.sections import lenient_text
 from kvstore.routes.table.matchers import Conditions, PathPattern, read_path
 from kvstore.routes.table.routes import InvalidRoute
 

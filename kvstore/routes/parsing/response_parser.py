@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore.routes.headers.response_headers import HOP_BY_HOP
 from kvstore.routes.parsing.condition_parser import FIELD_NAME, HOST, read_fields, read_methods
-from kvstore.routes.parsing.sections import Section
+from kvstore.routes.sections import Section
 from kvstore.routes.table.cors import ANY_ORIGIN, CORS_HEADERS, Cors
 from kvstore.routes.table.policy import ResponsePolicy
 from kvstore.util.durations import nanoseconds

@@ -23,8 +23,8 @@ from kvstore.routes.parsing.condition_parser import (
     read_methods,
 )
 from kvstore.routes.parsing.response_parser import read_response_policy
-from kvstore.routes.parsing.sections import Section, reading
 from kvstore.routes.path_normalization import ENCODED_SLASH
+from kvstore.routes.sections import Section, reading
 from kvstore.routes.services.instances import WEIGHT_MAX
 from kvstore.routes.table.matchers import Fields, PathPattern, read_path
 from kvstore.routes.table.policy import (

@@ -12,8 +12,8 @@ from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.dry_run import document_errors
 from kvstore.routes.parsing.document_types import GATEWAY
 from kvstore.routes.parsing.route_parser import ROUTES
-from kvstore.routes.parsing.sections import reading
 from kvstore.routes.parsing.stored_issuers import valid_issuers, void_grants
+from kvstore.routes.sections import reading
 from kvstore.routes.table.policy import EVERY_CONSUMER
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.public_issuers import is_public

@@ -12,7 +12,7 @@ from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
 from kvstore.routes.parsing import route_parser
-from kvstore.routes.parsing.sections import reading
+from kvstore.routes.sections import reading
 from kvstore.types import calls
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site

@@ -10,7 +10,7 @@ from kvstore.routes.dry_run import build_request_head, build_table
 from kvstore.routes.explain import explain
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.invalid_routes import PATHS_MAX, scan_route
-from kvstore.routes.parsing.sections import lenient_text
+from kvstore.routes.sections import lenient_text
 
 KEY = b"gateway/routes/admin"
 VALID = {
