@@ -10,16 +10,7 @@ from tests.compatibility.surface import surface
 pytestmark = pytest.mark.e2e
 
 DOCUMENTED = Path(__file__).with_name("documented_names.txt")
-REMOVED = dict.fromkeys(
-    (
-        "python kvstore.client.KeyVersion",
-        "python kvstore.client.KeyVersion.author_note",
-        *(f"field {it}.author_note" for it in ("ConfigExplainResponse", "ConfigExplanation")),
-        *(f"field {it}.author_note" for it in ("KeyVersion", "RecentRevision")),
-        *(f"field {it}.author_note" for it in ("RevisionSummary", "Version")),
-    ),
-    "author_note explained a missing author, and every cluster records authors.",
-)
+REMOVED: dict[str, str] = {}
 """Each name that was removed or changed on purpose, and what users gain from that."""
 
 

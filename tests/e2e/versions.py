@@ -16,9 +16,9 @@ from tests.e2e.commands import kvstore
 from tests.e2e.processes import Member
 from tests.e2e.recorder import PROGRESS_WRITES, Recorder
 
-PREVIOUS_RELEASE = "3d58bc00"
+PREVIOUS_RELEASE = "cc8df42d7"
 """The commit of the only release that may run beside the current code."""
-PREVIOUS_FORMAT = 8
+PREVIOUS_FORMAT = 9
 ROOT = Path(__file__).resolve().parents[2]
 CHECKOUTS = ROOT / ".make" / "versions"
 """Keeps the compiled source of earlier versions, for all tests and later runs."""
