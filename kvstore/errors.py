@@ -5,10 +5,13 @@ errors by both. Each protocol maps the code to its own status (``kvstore/member/
 ``UnknownOutcomeError`` means that a write may or may not have been applied.
 """
 
+# ruff: noqa: PIE796 - `ErrorKind.__new__` gives each member its own value
+
 import enum
-from typing import Final
+from typing import Final, Self
 
 __all__ = [
+    "GENERAL_KINDS",
     "RETRYABLE",
     "UNCONFIRMED_HINT",
     "Code",
@@ -104,17 +107,19 @@ class KvError(KvstoreError):
 
     Errors compare equal by code and message. ``retryable`` is true if the call is safe to resend.
     ``hint`` adds details and advice; it is separate from the message because etcd clients match
-    messages exactly.
+    messages exactly. ``kind`` is a stable name to decide by, such as ``"breaks_reader"``: the label
+    of an ``ErrorKind``, or else a general name for the code, such as ``"invalid_argument"``.
     """
 
     def __init__(
-        self, code: Code, message: str, *, retryable: bool = False, hint: str = ""
+        self, code: Code, message: str, *, retryable: bool = False, hint: str = "", kind: str = ""
     ) -> None:
         super().__init__(message)
         self.code = code
         self.message = message
         self.retryable = retryable
         self.hint = hint
+        self.kind = kind or _kind_of(code, message)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, KvError) and (self.code, self.message) == (
@@ -134,11 +139,32 @@ class UnknownOutcomeError(KvError):
 
 
 class ErrorKind(enum.Enum):
-    """Well-known errors, as (code, message) pairs.
+    """Well-known errors.
 
-    Call ``ErrorKind.X.error()`` to create the exception. A few kinds, such as CLUSTER_ID_MISMATCH,
-    occur only when ``kvstore.client`` connects to etcd.
+    Call ``ErrorKind.X.error()`` or ``.detailed()`` to create the exception, and ``.matches()`` to
+    recognize it. A few kinds, such as CLUSTER_ID_MISMATCH, occur only when ``kvstore.client``
+    connects to etcd.
+
+    Attributes:
+        code: The gRPC status code.
+        message: The exact message, which details may follow. Empty if each error has its own.
+        label: The name in lowercase, which is the value of ``KvError.kind``.
     """
+
+    code: Code
+    message: str
+    label: str
+
+    def __new__(cls, *_: object) -> Self:
+        """Number the members, so that two with the same code and no message are not aliases."""
+        member = object.__new__(cls)
+        member._value_ = len(cls.__members__)
+        return member
+
+    def __init__(self, code: Code, message: str = "") -> None:
+        self.code = code
+        self.message = message
+        self.label = self.name.lower()
 
     EMPTY_KEY = (Code.INVALID_ARGUMENT, "etcdserver: key is not provided")
     KEY_NOT_FOUND = (Code.INVALID_ARGUMENT, "etcdserver: key not found")
@@ -331,32 +357,55 @@ class ErrorKind(enum.Enum):
     ELECTION_NO_LEADER = (Code.UNKNOWN, "election: no leader")
     ELECTION_NOT_LEADER = (Code.UNKNOWN, "election: not leader")
     ELECTION_LEADER_MISSING = (Code.UNKNOWN, '"leader" field must be provided')
-
-    @property
-    def code(self) -> Code:
-        """The gRPC status code."""
-        return self.value[0]
-
-    @property
-    def message(self) -> str:
-        """The exact error message."""
-        return self.value[1]
+    # These have no common message. Only `kind` identifies them.
+    ROLLOUT_IN_PROGRESS = Code.FAILED_PRECONDITION
+    DELETES_ALL = Code.FAILED_PRECONDITION
+    TOO_LARGE_TO_COMMIT = Code.FAILED_PRECONDITION
+    LEASE_IN_ROLLOUT = Code.FAILED_PRECONDITION
+    INVALID_SOURCE = Code.INVALID_ARGUMENT
+    CONTENDED = Code.ABORTED
 
     def error(self) -> KvError:
         """Create an exception of this kind. Instances carry tracebacks, so they are not shared."""
-        return KvError(self.code, self.message, retryable=self in RETRYABLE)
+        message = self.message or self.label.replace("_", " ")
+        return KvError(self.code, message, retryable=self in RETRYABLE, kind=self.label)
 
-    def detailed(self, detail: str) -> KvError:
+    def detailed(self, detail: str, *, hint: str = "") -> KvError:
         """Create an exception with details in its message, where etcd's clients show them."""
-        return KvError(self.code, f"{self.message}: {detail}")
+        message = f"{self.message}: {detail}" if self.message else detail
+        return KvError(self.code, message, hint=hint, kind=self.label)
 
     def matches(self, error: KvError) -> bool:
-        """Return whether an error is of this kind, with or without details."""
-        return error.code == self.code and f"{error.message}: ".startswith(f"{self.message}: ")
+        """Return whether an error is of this kind."""
+        return error.kind == self.label
 
     def unknown_outcome(self) -> UnknownOutcomeError:
         """Create an exception of this kind for a request that was already proposed."""
-        return UnknownOutcomeError(self.code, self.message)
+        return UnknownOutcomeError(self.code, self.message, kind=self.label)
+
+
+GENERAL_KINDS: Final = frozendict(
+    {code: code.name.lower() for code in Code}
+    # The names of these codes belong to etcd's errors in ``ErrorKind``.
+    | {
+        Code.CANCELED: "interrupted",
+        Code.DEADLINE_EXCEEDED: "too_slow",
+        Code.PERMISSION_DENIED: "forbidden",
+    }
+)
+"""The kind of an error that has no ``ErrorKind``."""
+_BY_MESSAGE: Final = frozendict({(k.code, k.message): k.label for k in ErrorKind if k.message})
+_MESSAGE_PARTS_MAX: Final = 1 + max(kind.message.count(": ") for kind in ErrorKind)
+
+
+def _kind_of(code: Code, message: str) -> str:
+    """Return the kind of an error that came without one, as all errors of etcd's APIs do."""
+    parts = message.split(": ", _MESSAGE_PARTS_MAX)[:_MESSAGE_PARTS_MAX]
+    while parts:
+        if kind := _BY_MESSAGE.get((code, ": ".join(parts))):
+            return kind
+        parts.pop()
+    return GENERAL_KINDS.get(code, "unknown")
 
 
 class RenamedError(KvError):
@@ -371,7 +420,7 @@ class RenamedError(KvError):
     """
 
     def __init__(self, kind: ErrorKind, former: ErrorKind) -> None:
-        super().__init__(kind.code, kind.message)
+        super().__init__(kind.code, kind.message, kind=kind.label)
         self.former = former
 
 

@@ -33,7 +33,9 @@ class RejectedError(KvError):
     """
 
     def __init__(self, rejection: t.Rejection, response: t.ChangeResponse) -> None:
-        super().__init__(Code(rejection.code), rejection.message, hint=rejection.hint)
+        super().__init__(
+            Code(rejection.code), rejection.message, hint=rejection.hint, kind=rejection.kind
+        )
         self.response = response
 
 

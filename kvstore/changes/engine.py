@@ -51,7 +51,9 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
             raise
         drop_frames(error)
         violations = list(getattr(error, "violations", ()))
-        response.rejection = t.Rejection(error.code, error.message, error.hint, violations)
+        response.rejection = t.Rejection(
+            error.code, error.message, error.hint, violations, kind=error.kind
+        )
         # A forced revert skips the rules that span keys.
         is_revert = request.revert is not None and not (request.revert.undo or request.revert.last)
         is_forceable = any(kind.matches(error) for kind in _FORCEABLE)

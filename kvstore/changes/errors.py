@@ -11,13 +11,13 @@ _TOO_LARGE_TO_RECEIVE = ("grpc: received message larger than", "kvstore: more th
 class ChangeConflictError(KvError):
     """The stored keys, their readers or a rollout prevent a change. REST responds with 409."""
 
-    def __init__(self, problem: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, problem)
+    def __init__(self, problem: str, kind: ErrorKind | None = None) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, problem, kind=kind.label if kind else "")
 
 
 def conflict(kind: ErrorKind, detail: str) -> ChangeConflictError:
     """Return a conflict that clients can recognize by its kind."""
-    return ChangeConflictError(kind.detailed(detail).message)
+    return ChangeConflictError(kind.detailed(detail).message, kind)
 
 
 def how_to_force(request: t.ChangeRequest) -> str:
@@ -44,7 +44,9 @@ def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> Kv
 
 def contended() -> KvError:
     """Return the error for a change that other writes keep invalidating."""
-    return KvError(Code.ABORTED, "nothing was written: there are too many other writes; retry")
+    return ErrorKind.CONTENDED.detailed(
+        "nothing was written: there are too many other writes; retry"
+    )
 
 
 def some_keys(keys: list[bytes]) -> str:

@@ -60,6 +60,7 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
                 raise
             line = f"line {error.line}: " if isinstance(error, FormatError) and error.line else ""
             response.rejection = t.Rejection(Code.INVALID_ARGUMENT, f"{line}{error}")
+            response.rejection.kind = ErrorKind.INVALID_SOURCE.label
             response.rejection.is_invalid_source = True
             return
         if request.planned:

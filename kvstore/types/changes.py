@@ -234,6 +234,7 @@ class Rejection(Record):
         is_invalid_source: Whether the source itself cannot be stored.
         is_forceable: Whether ``force`` overrides it.
         needs_unmask: Whether the change needs ``unmask``, which may not be enough.
+        kind: A stable name to decide by, such as ``breaks_reader``. Empty from a member of 0.14.0.
     """
 
     code: Int64 = 0
@@ -243,6 +244,7 @@ class Rejection(Record):
     is_invalid_source: bool = False
     is_forceable: bool = False
     needs_unmask: bool = False
+    kind: str = ""
 
 
 class ChangeResponse(Record):

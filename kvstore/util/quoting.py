@@ -1,6 +1,7 @@
 """Quoting and escaping of keys and values for display."""
 
 import re
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -42,6 +43,15 @@ def escape_controls(text: str) -> str:
     return _UNUSUAL_IN_LINES.sub(_escape_unquoted, text)
 
 
+def command(*words: str | bytes) -> str:
+    r"""Format a command for a message, so that a shell passes exactly these words to it.
+
+    Ordinary words are unchanged. A word with unprintable characters or invalid UTF-8 is written as
+    ``$'a\nb\xff'``, which bash and zsh understand. No shell can pass a NUL byte.
+    """
+    return " ".join(map(_shell_word, words))
+
+
 def some_of(names: Sequence[str]) -> str:
     """List the first few names for a message: ``a, b and 7 more``."""
     more = len(names) - NAMES_MAX
@@ -56,6 +66,23 @@ def noun_with_names(noun: str, names: Sequence[str]) -> str:
 def counted(number: int, noun: str) -> str:
     """Format a count with its noun: ``1 key``, ``1,300 keys``."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def _shell_word(word: str | bytes) -> str:
+    text = word.decode("utf-8", "surrogateescape") if isinstance(word, bytes) else word
+    if text.isprintable():
+        return shlex.quote(text)
+    return f"$'{''.join(map(_shell_character, text))}'"
+
+
+def _shell_character(character: str) -> str:
+    """Escape a character for ``$'...'``, by its bytes, which do not depend on the locale."""
+    if character in "\\\n\t":
+        return _LETTERS[character]
+    if character.isprintable() and character not in "'!":
+        return character
+    errors = "surrogateescape" if "\udc80" <= character <= "\udcff" else "surrogatepass"
+    return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", errors))
 
 
 def _escape_unquoted(match: re.Match[str]) -> str:

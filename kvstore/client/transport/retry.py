@@ -44,8 +44,8 @@ STALE_TOKEN: Final = frozenset(
 )
 """Errors that a new token may fix. Nothing was applied."""
 
-_KINDS: Final = {(kind.code, kind.message): kind for kind in ErrorKind}
-_KINDS_BY_MESSAGE: Final = {kind.message: kind for kind in ErrorKind}
+_KINDS: Final = {(kind.code, kind.message): kind for kind in ErrorKind if kind.message}
+_KINDS_BY_MESSAGE: Final = {kind.message: kind for kind in ErrorKind if kind.message}
 _CODES_BY_STATUS: Final = {
     400: Code.INVALID_ARGUMENT,
     401: Code.UNAUTHENTICATED,
