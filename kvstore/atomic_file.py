@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
+lazy import fcntl
 
 _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
 
@@ -129,8 +130,6 @@ def sync_directory(path: Path, dir_fd: int | None = None) -> None:
 def _sync(descriptor: int) -> None:
     """Sync an open file. On macOS, only F_FULLFSYNC flushes the drive's cache."""
     if sys.platform == "darwin":
-        import fcntl
-
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
             return

@@ -21,6 +21,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+lazy import asyncio
 lazy import ssl
 lazy from concurrent import futures
 
@@ -134,7 +135,7 @@ def _hides_outages() -> bool:
 def _dns_denies(host: str) -> bool:
     """Ask only glibc's DNS source, and return whether it confirms that a name has no address."""
     try:
-        import ctypes
+        import ctypes  # noqa: PLC0415 - some builds of Python lack it
 
         library = ctypes.CDLL("libresolv.so.2")
         # The function has had its documented name only since glibc 2.34.
@@ -271,8 +272,6 @@ class Resolver:
         self, host: str, port: int, seconds: float = STALE_SECONDS, preferred: str = ""
     ) -> list[str]:
         """Do the same as ``resolve``, without blocking the event loop."""
-        import asyncio
-
         if _is_simulated():
             return [host]
         name, lookup, seconds = self._begin(host, port, seconds)
@@ -327,8 +326,6 @@ async def connect_any[T](
     Raises:
         OSError: Every address failed.
     """
-    import asyncio
-
     errors: list[OSError] = []
     for address in addresses:
         try:

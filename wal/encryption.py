@@ -18,12 +18,14 @@ import os
 import struct
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+lazy from cryptography.hazmat.primitives.hashes import SHA256
+lazy from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from wal.errors import EncryptionKeyError, WalError
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 KEY_BYTES: Final = 32
 KEY_ID_BYTES: Final = 8
@@ -42,11 +44,6 @@ def key_id(key: bytes) -> bytes:
 
 
 def _cipher(key: bytes, salt: bytes) -> AESGCM:
-    # Imported here, so that a member without encryption does not load the library.
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-    from cryptography.hazmat.primitives.hashes import SHA256
-    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
     return AESGCM(HKDF(SHA256(), KEY_BYTES, salt, b"kvstore file subkey").derive(key))
 
 
@@ -110,8 +107,6 @@ class Keyring:
         Raises:
             EncryptionKeyError: The key is missing or wrong, or the file was tampered with.
         """
-        from cryptography.exceptions import InvalidTag
-
         header = bytes(payload[:_HEADER_BYTES])
         wanted = header[:KEY_ID_BYTES]
         key = self._keys.get(wanted)

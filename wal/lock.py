@@ -4,6 +4,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
+lazy import fcntl
 
 from wal.errors import LockedError
 
@@ -16,8 +17,6 @@ class OsLock:
     __slots__ = ("_descriptor",)
 
     def __init__(self, directory: str) -> None:
-        import fcntl  # Windows lacks it.
-
         self._descriptor = -1
         descriptor = os.open(
             os.path.join(directory, LOCK_NAME), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
@@ -49,8 +48,6 @@ def lock_to_read(directory: str) -> Iterator[None]:
         LockedError: A node is using the directory.
         OSError: The lock file cannot be read.
     """
-    import fcntl  # Windows lacks it.
-
     try:
         descriptor = os.open(os.path.join(directory, LOCK_NAME), os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:

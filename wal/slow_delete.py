@@ -9,6 +9,7 @@ import os
 import threading
 from time import sleep
 from typing import Final
+lazy import fcntl
 
 from wal.durability import sync_file
 
@@ -37,8 +38,6 @@ def _is_scarce(descriptor: int) -> bool:
 
 def _is_sole_opener(descriptor: int) -> bool:
     """Return whether no other descriptor has the file open, such as for a snapshot transfer."""
-    import fcntl  # Windows lacks it.
-
     try:
         # The kernel grants a write lease only to a file's sole opener.
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)

@@ -11,12 +11,17 @@ from kvstore.client.lowlevel import has_message, is_emergency, is_unknown_call, 
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text
+lazy from kvstore.changes import engine, writer
+lazy from kvstore.changes.permissions import forbidden_keys
+lazy from kvstore.changes.policies import Policies
+lazy from kvstore.changes.rollouts import PrefixActivity
+lazy from kvstore.changes.send import Send, send_batch
+lazy from kvstore.documents.planning.changes import PlannedChange, always_false
+lazy from kvstore.schemas.missing import removal_advice
 
 if TYPE_CHECKING:
     from kvstore.changes.consequences import KeyChanges
-    from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Transport
-    from kvstore.documents.planning.changes import PlannedChange
     from kvstore.types.rows import Rpc
 
 type Retry = Callable[[Callable[[], Any]], Any]
@@ -86,8 +91,6 @@ def write_in_parts(
     Raises:
         KvError: A key has changed, or a call failed.
     """
-    from kvstore.changes import writer
-
     host = _host(transport, retry, progress)
     return run(writer.write_all(host, run(writer.split(host, changes))))
 
@@ -119,9 +122,6 @@ async def change(host: ClientHost, request: t.ChangeRequest) -> t.ChangeResponse
             raise
         if request.batch and ErrorKind.RESPONSE_TOO_LARGE.matches(error):
             raise  # The batch may have been written.
-    # Imported lazily for startup time.
-    from kvstore.changes import engine
-
     return await engine.run(host, request)
 
 
@@ -130,8 +130,6 @@ def _error(rejection: t.Rejection, response: t.ChangeResponse, rollout_advice: s
         return ConfigError(rejection.message)
     error = RejectedError(rejection, response)
     if rollout_advice and ErrorKind.ROLLOUT_REQUIRED.matches(error):
-        from kvstore.changes.policies import Policies
-
         try:
             keys = (change.key for change in response.changes)
             Policies(response.policies).check_direct(keys, rollout_advice)
@@ -142,8 +140,6 @@ def _error(rejection: t.Rejection, response: t.ChangeResponse, rollout_advice: s
 
 def _listed(violations: Sequence[t.Violation], response: t.ChangeResponse) -> str:
     """Describe each violation on its own line."""
-    from kvstore.schemas.missing import removal_advice
-
     lines = ["the changes violate a policy:"]
     for each in violations[:VIOLATIONS_SHOWN_MAX]:
         details = ": ".join(filter(None, (each.location, each.message)))
@@ -169,8 +165,6 @@ class ClientHost:
 
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Probe the write permissions."""
-        from kvstore.changes.permissions import forbidden_keys
-
         return await forbidden_keys(self.send, keys)
 
     async def check_ownership(self, _writes: KeyChanges, /) -> None:
@@ -181,9 +175,6 @@ class ClientHost:
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Send the batch with a condition that fails."""
-        from kvstore.changes.send import send_batch
-        from kvstore.documents.planning.changes import always_false
-
         probe = replace(batch, compare=[always_false(batch.compare[0].key), *batch.compare[1:]])
         try:
             await send_batch(self.send, probe, idempotent=True)
@@ -197,8 +188,6 @@ class ClientHost:
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Read the instances' reports."""
-        from kvstore.changes.rollouts import PrefixActivity
-
         return (await PrefixActivity.read(self.send, prefix)).file_layers
 
     async def has_merged_tag(self, _prefix: bytes, _tags: Sequence[str], /) -> bool:

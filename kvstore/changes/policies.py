@@ -19,6 +19,10 @@ from kvstore.types import (
 from kvstore.types.policy_change import rename_losses
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, some_of
+lazy from kvstore.documents.building import DocumentShape
+lazy from kvstore.schemas.document import DOCUMENT_SECONDS, document_shape
+lazy from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+lazy from kvstore.schemas.validator import PolicyValidator
 
 if TYPE_CHECKING:
     from kvstore.changes.send import Send
@@ -120,15 +124,8 @@ class Policies:
         Raises:
             KvError: The schemas take too long to compile.
         """
-        # Imported lazily for startup time. jsonschema is especially slow to load.
-        from kvstore.documents.building import DocumentShape
-
         if not any(policy.schema for policy in self):
             return DocumentShape.of()
-        from kvstore.schemas.document import DOCUMENT_SECONDS, document_shape
-        from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
-        from kvstore.schemas.validator import PolicyValidator
-
         limit = TimeLimit(DOCUMENT_SECONDS)
         validator_of = cache(partial(PolicyValidator, limit=limit))
         try:

@@ -6,6 +6,8 @@ from typing import Final
 
 from kvstore.shared.runtime.first_process import leave_first_process
 from kvstore.shared.runtime.hangup import block_hangup
+lazy from kvstore.cli.common.import_path import runs_from_checkout
+lazy from kvstore.cli.main import main
 
 YOUNG_OBJECTS_MAX: Final = 50_000
 """Loading modules creates little garbage, so collecting every 700 objects would waste time.
@@ -19,8 +21,6 @@ def run() -> int:
     block_hangup()
     leave_first_process()
     gc.set_threshold(YOUNG_OBJECTS_MAX)
-    from kvstore.cli.main import main
-
     code = main()
     # Skip the collection at exit too. It takes an eighth of the time of `kvstore get`.
     gc.freeze()
@@ -29,9 +29,6 @@ def run() -> int:
 
 def run_as_module() -> int:
     """Run under ``python -m``, without importing modules from the current directory."""
-    # This loads click, which `run` does only after it has tuned the garbage collector.
-    from kvstore.cli.common.import_path import runs_from_checkout
-
     if not sys.flags.safe_path and not runs_from_checkout():
         del sys.path[0]
     return run()

@@ -21,6 +21,7 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
 from kvstore.util.private_keys import contains_private_key
+lazy from kvstore.member.api.rest.explain import explanation_body
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -83,9 +84,6 @@ def explain(
         print_error(error)
         return FAILED
     if current_options().write_out == "json":
-        # The server's encoder is slow to import.
-        from kvstore.member.api.rest.explain import explanation_body
-
         sys.stdout.buffer.writelines(explanation_body(response, is_comparison=bool(against)))
     else:
         for item in response.properties:

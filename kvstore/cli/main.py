@@ -16,6 +16,8 @@ from kvstore.cli.common import pflag
 from kvstore.errors import ConfigError, KvError, KvstoreError, UnknownOutcomeError
 from kvstore.shared.runtime.hangup import unblock_hangup
 from kvstore.version import KVSTORE_VERSION, VERSION
+lazy from kvstore.client import UnreachableError
+lazy from kvstore.tools.common.hints import print_error, print_file_error
 
 VERSION_TEXT: Final = f"kvstore {KVSTORE_VERSION}, etcd API {VERSION}"
 """The kvstore version and the etcd API version that it implements."""
@@ -103,8 +105,6 @@ def main(arguments: list[str] | None = None) -> int:
         error.show()
         return error.exit_code
     except KvstoreError as error:
-        from kvstore.tools.common.hints import print_error
-
         print_error(error)
         return _exit_code(error)
     except BrokenPipeError:
@@ -116,8 +116,6 @@ def main(arguments: list[str] | None = None) -> int:
         # Commands report the failures that they expect. This covers the files that they do not.
         if error.filename is None and not isinstance(error, FileNotFoundError):
             raise
-        from kvstore.tools.common.hints import print_file_error
-
         print_file_error(error)
         return EXIT_ERROR
 
@@ -127,9 +125,7 @@ def _exit_code(error: KvstoreError) -> int:
         return EXIT_USAGE
     if isinstance(error, UnknownOutcomeError):
         return EXIT_UNKNOWN_OUTCOME
-    if isinstance(error, KvError):
-        from kvstore.client import UnreachableError
-
-        if isinstance(error, UnreachableError):
-            return EXIT_UNREACHABLE
+    # The first test keeps other errors from loading the client.
+    if isinstance(error, KvError) and isinstance(error, UnreachableError):
+        return EXIT_UNREACHABLE
     return EXIT_ERROR

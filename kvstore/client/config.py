@@ -8,9 +8,12 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
+lazy import difflib
 
 from kvstore.file_advice import why_unreadable
 from kvstore.util.text_encoding import decode_text
+lazy from kvstore.util import yaml_reader
+lazy from kvstore.util.durations import nanoseconds
 
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
 BACKUP_KEY_FILE: Final = "backup.key"
@@ -74,9 +77,6 @@ def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
 
 
 def _parse(path: Path) -> dict[str, str]:
-    # Imported lazily, because most clients have no file.
-    from kvstore.util import yaml_reader
-
     text = _read_text(path)
     try:
         document = yaml_reader.only_document(yaml_reader.read_yaml(text))
@@ -141,8 +141,6 @@ def _read_text(path: Path) -> str:
 
 
 def _suggestion(name: str) -> str:
-    import difflib  # Imported lazily for startup time.
-
     matches = difflib.get_close_matches(name.lower(), NAMES, 1)
     return f'did you mean "{matches[0]}"?' if matches else f"valid settings are {', '.join(NAMES)}"
 
@@ -241,8 +239,6 @@ def seconds(settings: Mapping[str, str], *, default: float) -> float:
     try:
         value = float(text)
     except ValueError:
-        from kvstore.util.durations import nanoseconds
-
         value = (nanoseconds(text) or 0) / 1e9
     if not value > 0:
         raise ValueError(f"timeout must be a positive number of seconds, such as 5s, got {text}")

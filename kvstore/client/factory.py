@@ -17,6 +17,7 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls, TlsOption
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker
+lazy from kvstore.client.transport.aio import AsyncTransport
 
 
 def connect(
@@ -80,16 +81,12 @@ def aconnect(
     config: str | os.PathLike[str] | None = None,
 ) -> AsyncStore:
     """Create an asyncio client for a cluster. Takes the same arguments as ``connect``."""
-    # Imported here so that synchronous programs do not load asyncio.
-    from kvstore.client.transport.aio import AsyncTransport
-
     files = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
     return AsyncStore(_following(AsyncTransport, files))
 
 
 def async_store_factory(transport: Transport) -> Callable[[], AsyncStore]:
     """Return a function that creates asyncio clients with exactly this transport's settings."""
-    from kvstore.client.transport.aio import AsyncTransport
 
     def create() -> AsyncStore:
         urls = [endpoint.url for endpoint in transport.endpoints]

@@ -9,6 +9,9 @@ import typing
 from collections.abc import Callable
 from typing import Any, Final
 
+lazy import pydantic
+lazy from pydantic.json_schema import GenerateJsonSchema
+
 _PACKAGES: Final = ("pydantic", "pydantic_core", "annotated_types")
 _V1_SINGLETON: Final = 1
 """The shape of a field that is not a container."""
@@ -39,7 +42,6 @@ def pydantic_schema(kind: Any) -> dict[str, Any]:
     if _is_v1_model(kind):
         return _v1_schema(kind, {})
     adapter = _cached(_adapter, kind)
-    from pydantic.json_schema import GenerateJsonSchema
 
     class Lenient(GenerateJsonSchema):
         ignored_warning_kinds = {"skipped-choice", "non-serializable-default"}  # noqa: RUF012
@@ -110,8 +112,6 @@ def _cached(function: functools._lru_cache_wrapper[Any], kind: Any) -> Any:
 
 @functools.lru_cache(maxsize=256)
 def _adapter(kind: Any) -> Any:
-    import pydantic
-
     if not hasattr(pydantic, "TypeAdapter"):
         raise TypeError(f"{kind!r} requires pydantic 2; with pydantic 1, use a BaseModel")
     return pydantic.TypeAdapter(kind)

@@ -5,6 +5,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, Final
 
+lazy import javaproperties
+
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
 from kvstore.documents.values import WrittenFloat, WrittenInt, encode_json
@@ -136,9 +138,6 @@ def _claim(owners: Owners, name: str, path: ItemPath) -> None:
 
 
 def _properties(document: Any, tick: _Tick) -> Iterator[str]:
-    # Imported here because it loads an XML parser.
-    import javaproperties
-
     owners = Owners()
     written: dict[str, str] = {}
     for path, value in _leaves(document, (), tick, in_lists=True):

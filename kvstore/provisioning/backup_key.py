@@ -7,13 +7,11 @@ backups nor a removed member can read them.
 from pathlib import Path
 
 from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE
+lazy from kvstore.member.backup.encryption import generate_key
 
 
 def key_files(directory: Path, source: Path | None, *, is_needed: bool) -> dict[Path, bytes]:
     """Return the key files of a new directory: those in ``source``, or else new ones if needed."""
-    # Imported lazily, with the node's modules.
-    from kvstore.member.backup.encryption import generate_key
-
     names = BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE
     kept = [source / name for name in names if source and (source / name).exists()]
     if kept or not is_needed:

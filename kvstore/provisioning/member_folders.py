@@ -18,6 +18,7 @@ from kvstore.member.config.urls import have_common_url
 from kvstore.provisioning import files
 from kvstore.types import Member
 from kvstore.util.text_encoding import decode_text
+lazy from kvstore.member.node.storage.key_file import read_keys
 
 REPLACED: Final = ".replaced"
 """No member can have this name, and renewals and rotations skip its contents."""
@@ -65,9 +66,6 @@ def former_keys(directory: Path, peer_url: str) -> list[bytes]:
     A new folder is copied over the old one, whose keys the machine's archives still need. So does
     the new member, if it has already joined with the old folder.
     """
-    # Imported lazily, with the node's modules.
-    from kvstore.member.node.storage.key_file import read_keys
-
     keys = []
     for pattern in ("*", f"{REPLACED}/*/*"):
         for path in sorted(directory.glob(f"{pattern}/{files.KEY_FILE}")):

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.schemas.missing import already_missing
@@ -11,9 +11,8 @@ from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.schemas.workers import SLOW_SECONDS, Step, Workers
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.types import Policy, Violation
-
-if TYPE_CHECKING:
-    from kvstore.schemas.validator import FormatCheck, PolicyValidator
+lazy from kvstore.schemas.schema import SchemaError
+lazy from kvstore.schemas.validator import FormatCheck, PolicyValidator
 
 type Formats = Mapping[str, "FormatCheck"]
 
@@ -227,10 +226,6 @@ class Checker:
     def _compile(
         self, policy: Policy, limit: TimeLimit, *, check_schema: bool = False
     ) -> PolicyValidator:
-        # Imported lazily: jsonschema is slow to load, and many clusters have no schema.
-        from kvstore.schemas.schema import SchemaError
-        from kvstore.schemas.validator import PolicyValidator
-
         if policy.format and policy.format not in self._formats:
             raise ErrorKind.INVALID_POLICY.detailed(f"unsupported format {policy.format!r}")
         check_format = self._formats.get(policy.format)

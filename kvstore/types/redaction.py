@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable
 from typing import Final
+lazy import json
 
 from kvstore.types.policy import MASK
 
@@ -96,8 +97,6 @@ def _mark(text: str, values: list[bytes], marks: bytearray) -> None:
 
 def _forms(value: bytes) -> list[str]:
     """Return the ways in which a message may spell a value."""
-    import json  # Imported lazily for startup time.
-
     text = value.strip().decode(errors="replace")
     forms = [text, repr(text)[1:-1], json.dumps(text)[1:-1], repr(value.strip())[2:-1]]
     if "\\" in text:

@@ -7,12 +7,10 @@ Callers validate the claims themselves, because they cache tokens and use an inj
 
 import re
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
-
-if TYPE_CHECKING:
-    from jwt import Key, PyJWS
+lazy from jwt import Key, PyJWS, PyJWTError
 
 TOKEN_BYTES_MAX: Final = 16 * 1024
 
@@ -35,8 +33,6 @@ def decode_unverified(token: bytes) -> tuple[dict[str, Any], dict[str, Any]]:
     Raises:
         MalformedTokenError: The token is too large or malformed, or it has a ``crit`` header.
     """
-    from jwt import PyJWTError
-
     if len(token) > TOKEN_BYTES_MAX:
         raise MalformedTokenError(f"it exceeds {TOKEN_BYTES_MAX} bytes")
     if not _COMPACT.fullmatch(token):
@@ -59,8 +55,6 @@ def has_valid_signature(token: bytes, key: Any, algorithm: str) -> bool:
     The algorithm must come from an allow-list for the key. If the token could choose it, anyone
     could sign with a public key as if it were a shared secret (RFC 8725 §3.1).
     """
-    from jwt import PyJWTError
-
     try:
         _jws().decode_complete(token, _bind(key, algorithm), algorithms=[algorithm])
     except PyJWTError, RecursionError:
@@ -74,16 +68,11 @@ def sign(claims: dict[str, Any], key: Any, algorithm: str) -> str:
 
 
 def _bind(key: Any, algorithm: str) -> Key:
-    from jwt import Key
-
     return Key.load(key, algorithm, jws=_jws())
 
 
 @cache
 def _jws() -> PyJWS:
-    # PyJWT is imported lazily: it takes about 100 ms, and many gateways never see a token.
-    from jwt import PyJWS
-
     decoder = PyJWS()
     # The name from RFC 9864.
     decoder.register_algorithm("Ed25519", decoder.get_algorithm_by_name("EdDSA"))

@@ -18,7 +18,7 @@ from typing import Any
 
 
 def load(name: str) -> None:
-    """Import a command, and the modules that its functions import when they run."""
+    """Import a command, and the modules that it imports only when it runs."""
     command = import_module("kvstore.cli.main").cli.get_command(None, name)
     if command is None or command.callback is None:
         return

@@ -14,6 +14,10 @@ from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.keys import key_warnings, lease_warnings, subsystem_objections
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
+lazy from kvstore.changes.consequences.access import access_warnings
+lazy from kvstore.changes.consequences.access_summary import access_summary
+lazy from kvstore.changes.consequences.cluster import cluster_warnings
+lazy from kvstore.changes.consequences.gateway import compaction_warnings, route_plan
 
 __all__ = [
     "Action",
@@ -54,21 +58,14 @@ def _first(notices: list[t.Notice]) -> list[t.Notice]:
 
 
 async def _warnings(reader: Reader, action: Action) -> list[t.Notice]:
-    # The other checks are imported on demand, so that `kvstore put` starts quickly.
     if isinstance(action, KeyChanges):
         return await key_warnings(reader, action)
     if isinstance(action, t.LeaseRevokeRequest):
         return await lease_warnings(reader, action.ID)
     if isinstance(action, t.CompactionRequest):
-        from kvstore.changes.consequences.gateway import compaction_warnings
-
         return await compaction_warnings(reader, action.revision)
     if isinstance(action, t.MemberRemoveRequest | t.AlarmRequest):
-        from kvstore.changes.consequences.cluster import cluster_warnings
-
         return await cluster_warnings(reader, action)
-    from kvstore.changes.consequences.access import access_warnings
-
     return await access_warnings(reader, action)
 
 
@@ -79,8 +76,6 @@ async def summary_of(reader: Reader, action: Action) -> list[str]:
         KvError: The action would fail with this error.
     """
     if isinstance(action, KeyChanges) and any(map(action.touches, _GATEWAY_ACCESS)):
-        from kvstore.changes.consequences.gateway import route_plan
-
         summary = []
         # The warnings say why the routes cannot be read.
         with suppress(KvError):
@@ -89,6 +84,4 @@ async def summary_of(reader: Reader, action: Action) -> list[str]:
             if len(lines) > WARNINGS_MAX:
                 summary.append(f"would change access through {len(lines)} routes in all")
         return summary
-    from kvstore.changes.consequences.access_summary import access_summary
-
     return await access_summary(reader, action)

@@ -11,6 +11,9 @@ from kvstore.changes.permissions import BATCH_MAX
 from kvstore.documents.keys import is_lock_key
 from kvstore.types import NoticeKind
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+lazy from kvstore.changes.consequences.gateway import document_warnings
+lazy from kvstore.changes.consequences.gateway_objections import document_objections
+lazy from kvstore.changes.consequences.services import instance_warnings
 
 _GATEWAY_DOCUMENTS: Final = (b"gateway/routes/", b"gateway/consumers/", b"gateway/issuers/")
 _SERVICES: Final = b"services/"
@@ -60,8 +63,6 @@ async def subsystem_objections(reader: Reader, changes: KeyChanges) -> list[t.No
     """Return the objections to changing the gateway's documents."""
     if not any(map(changes.touches, _GATEWAY_DOCUMENTS)):
         return []
-    from kvstore.changes.consequences.gateway_objections import document_objections
-
     return await document_objections(reader, changes)
 
 
@@ -69,12 +70,8 @@ async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Not
     notices = []
     # The gateway's parsers are slow to import.
     if any(map(changes.touches, _GATEWAY_DOCUMENTS)):
-        from kvstore.changes.consequences.gateway import document_warnings
-
         notices += await document_warnings(reader, changes)
     if changes.touches(_SERVICES):
-        from kvstore.changes.consequences.services import instance_warnings
-
         notices += await instance_warnings(reader, changes)
     return notices
 

@@ -28,6 +28,10 @@ from kvstore.types.maintenance import COMMITS_STALLED
 from kvstore.util.durations import format_duration
 from kvstore.util.quoting import quoted
 from kvstore.util.sizes import format_size
+lazy from kvstore.cli.admin.member_status import show_members
+lazy from kvstore.cli.admin.top import FiguresReader
+lazy from kvstore.cli.common import output_fields
+lazy from kvstore.cli.common.output_json import to_object
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json", "fields"))
@@ -40,12 +44,9 @@ def status(client: Client) -> int:
     the etcd version that the member implements.
     """
     if current_options().write_out == "simple" and sys.stdout.isatty():
-        # Imported lazily for the startup time of scripts.
-        from kvstore.cli.admin.member_status import show_members
-        from kvstore.cli.admin.top import FiguresReader
-
+        report = FiguresReader(client).health()
         # etcd has no health report.
-        if (report := FiguresReader(client).health()) is not None:
+        if report is not None:
             return show_members(report)
     return _query_each(client, "Status", client.status, _summary)
 
@@ -210,13 +211,9 @@ def _query_each(
         if form == "simple":
             print(", ".join(rows[-1]))
     if form == "json":
-        from kvstore.cli.common.output_json import to_object
-
         results = [{"Endpoint": url, title: to_object(response)} for url, response in responses]
         write_line(msgspec.json.encode(results))
     elif form == "fields":
-        from kvstore.cli.common import output_fields
-
         for url, response in responses:
             output_fields.write_endpoint(url, response, as_hex=current_options().hex)
     elif form == "table":

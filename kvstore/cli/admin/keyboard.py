@@ -8,6 +8,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
+lazy import termios
+lazy import tty
 
 from kvstore.shared.runtime.portable import is_posix
 
@@ -23,9 +25,6 @@ def single_keys() -> Iterator[None]:
     if not is_posix():
         yield
         return
-    import termios
-    import tty
-
     saved_mode = termios.tcgetattr(sys.stdin)
     tty.setcbreak(sys.stdin)
     try:

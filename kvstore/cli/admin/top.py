@@ -2,10 +2,14 @@
 
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 import msgspec
+lazy from rich.console import Console, Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from kvstore.cli.admin.usage import ROWS_MAX, Usage, UsageReader, UsageTable, notes, tables
 from kvstore.cli.common.escaping import escape_text, write_lines
@@ -24,9 +28,7 @@ from kvstore.health.models import ClusterHealth, MemberHealth
 from kvstore.tools.doctor.probe import ask
 from kvstore.util.durations import format_duration
 from kvstore.util.sizes import format_size
-
-if TYPE_CHECKING:
-    from rich.console import Console, RenderableType
+lazy from kvstore.cli.admin.keyboard import single_keys, was_typed
 
 ASK_SECONDS: Final = 6.0
 """A member waits up to four seconds for its peers."""
@@ -129,8 +131,6 @@ class FiguresReader:
 
 
 def _is_interactive() -> bool:
-    from rich.console import Console
-
     console = Console()
     return sys.stdin.isatty() and console.is_terminal and not console.is_dumb_terminal
 
@@ -157,10 +157,6 @@ def _print_once(source: FiguresReader, reader: UsageReader) -> int:
 
 
 def _live(source: FiguresReader, reader: UsageReader, interval: float) -> None:
-    from rich.live import Live
-
-    from kvstore.cli.admin.keyboard import single_keys, was_typed
-
     health: ClusterHealth | None = None
     usage = Usage()
     with single_keys(), Live(auto_refresh=False, screen=True) as live:
@@ -186,10 +182,6 @@ def picture(
     usage: Usage | None = None,
 ) -> RenderableType:
     """Render the members, and as many problems, clients and prefixes as fit."""
-    from rich.console import Group
-    from rich.table import Table
-    from rich.text import Text
-
     columns = next(count for width, count in WIDTHS if console.width >= width)
     title = "kvstore top (out of date)" if error and health is not None else "kvstore top"
     table = Table(title=title, title_justify="left", caption="press q to quit")
@@ -217,9 +209,6 @@ def picture(
 
 def _usage_tables(shown: list[UsageTable], height: int, width: int) -> list[RenderableType]:
     """Render tables in equal shares of the height. Each needs a gap, a heading and one row."""
-    from rich.table import Table
-    from rich.text import Text
-
     shown = shown[: max(height, 0) // 3]
     columns = 7 if width >= 100 else 5 if width >= 60 else 2
     result: list[RenderableType] = []

@@ -12,6 +12,8 @@ from kvstore.health.formatting import listed
 from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
 from kvstore.util.quoting import counted
+lazy from kvstore.tools.upgrade.cluster import BackupKey, Cluster
+lazy from kvstore.tools.upgrade.review import review
 
 
 def check_accepted(_context: object, _option: object, values: Sequence[str]) -> Sequence[str]:
@@ -26,10 +28,6 @@ def read_findings(
     client: Client, members: Sequence[MemberHealth], steps: Collection[Step]
 ) -> list[Finding]:
     """Run the checks of some steps."""
-    # The gateway's parsers are slow to import, and the quorum check does not need them.
-    from kvstore.tools.upgrade.cluster import BackupKey, Cluster
-    from kvstore.tools.upgrade.review import review
-
     is_plaintext = click.types.BoolParamType.str_to_bool(os.environ.get(PLAINTEXT_VARIABLE, ""))
     key = BackupKey(bool(is_plaintext))
     if key_file := default_key_file():

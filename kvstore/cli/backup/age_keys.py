@@ -20,6 +20,8 @@ from kvstore.cli.common.param_types import with_options
 from kvstore.client import Client
 from kvstore.client.config import BACKUP_KEY_FILE, BACKUP_PUBLIC_KEY_FILE, CONFIG_VARIABLE
 from kvstore.errors import ConfigError, KvError
+lazy from kvstore.member.backup.encryption import parse_recipients, read_identities, read_recipients
+lazy from kvstore.tools.doctor.probe import ask
 
 
 class Encryption(NamedTuple):
@@ -94,8 +96,6 @@ def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
 
 
 def _parse_recipients(_context: object, _option: object, keys: Sequence[str]) -> list[Any]:
-    from kvstore.member.backup.encryption import parse_recipients
-
     try:
         return [recipient for text in keys for recipient in parse_recipients(text)]
     except ConfigError as error:
@@ -103,8 +103,6 @@ def _parse_recipients(_context: object, _option: object, keys: Sequence[str]) ->
 
 
 def _read_recipients(path: Path) -> list[Any]:
-    from kvstore.member.backup.encryption import read_recipients
-
     try:
         return read_recipients(path)
     except OSError as error:
@@ -113,8 +111,6 @@ def _read_recipients(path: Path) -> list[Any]:
 
 def _has_encrypted_member(client: Client) -> bool:
     """Check the health report of the first endpoint that returns one."""
-    from kvstore.tools.doctor.probe import ask
-
     # A read replica serves snapshots, but no member list.
     with contextlib.suppress(KvError):
         if len(client.member_list().members) < 2:
@@ -126,8 +122,6 @@ def _has_encrypted_member(client: Client) -> bool:
 
 
 def _read_identities(_context: object, _option: object, paths: tuple[str, ...]) -> list[Any]:
-    from kvstore.member.backup.encryption import read_identities
-
     identities = []
     for path in paths:
         try:
@@ -154,8 +148,6 @@ def or_cluster_key(identities: Sequence[Any], member_file: str | None = None) ->
 
     ``member_file`` is a member's ``--config-file``, which may still be in the cluster's directory.
     """
-    from kvstore.member.backup.encryption import read_identities
-
     if identities:
         return identities
     context = click.get_current_context()

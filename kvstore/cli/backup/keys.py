@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from kvstore.errors import ConfigError
+lazy from kvstore.member.node.storage.key_file import member_keyring, member_keys, read_keys
+lazy from wal.encryption import Keyring
 
 if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
-    from wal.encryption import Keyring
 
 _FLAG: Final = "--decryption-key-file"
 
@@ -34,9 +35,6 @@ def reading_keys(key_files: Sequence[str], config: ServerConfig | None = None) -
     Raises:
         ConfigError: A file is invalid, or encrypted data would be written unencrypted by omission.
     """
-    from kvstore.member.node.storage.key_file import member_keys, read_keys
-    from wal.encryption import Keyring
-
     keys = [key for path in key_files for key in read_keys(path, _read, _FLAG)]
     if config is not None:
         if key_files and not config.encryption_key_file:
@@ -50,6 +48,4 @@ def reading_keys(key_files: Sequence[str], config: ServerConfig | None = None) -
 
 def writing_keys(config: ServerConfig) -> Keyring:
     """Return the keys of the new member."""
-    from kvstore.member.node.storage.key_file import member_keyring
-
     return member_keyring(config, _read, os.urandom)

@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from kvstore.cli.common.param_types import option_group
+lazy from kvstore.member.backup.point_in_time import PointInTimeReader
+lazy from kvstore.member.backup.replay import ReplayBound
+lazy from wal.lock import lock_to_read
 
 if TYPE_CHECKING:
     from kvstore.member.backup.file import Backup, Summary
@@ -46,10 +49,6 @@ class BackupReader:
     def __init__(
         self, identities: Sequence[Any], log_of: str, revision: int | None, moment: str | None
     ) -> None:
-        # Imported here because `kvstore snapshot save` does not need the server's modules.
-        from kvstore.member.backup.point_in_time import PointInTimeReader
-        from kvstore.member.backup.replay import ReplayBound
-
         until = ReplayBound(revision or 0, 0 if moment is None else _milliseconds(moment))
         self.identities = identities
         self._log_of = log_of
@@ -82,8 +81,6 @@ class BackupReader:
             return False
 
     def _lock_log(self) -> AbstractContextManager[None]:
-        from wal.lock import lock_to_read
-
         return lock_to_read(f"{self._log_of}/member/wal") if self._log_of else nullcontext()
 
     def print_notes(self) -> None:

@@ -18,9 +18,14 @@ from kvstore.cli.backup.keys import reading_keys, writing_keys
 from kvstore.cli.common.param_types import option_group
 from kvstore.member.config.sources import load
 from kvstore.shared.http.addresses import is_https
+lazy from kvstore.member.backup.restore import Restored, StateFileReader
+lazy from kvstore.member.backup.restore import restore as restore_into
+lazy from kvstore.member.node.storage.archive import former_clusters
+lazy from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
+lazy from wal.disk import OsDisk
+lazy from wal.errors import WalError
 
 if TYPE_CHECKING:
-    from kvstore.member.backup.restore import Restored, StateFileReader
     from kvstore.member.config.server import ServerConfig
 
 
@@ -74,9 +79,6 @@ def restore_member(
     **options: str | None,
 ) -> Restored:
     """Create a member's data directory from a file, and print how to start the member."""
-    from kvstore.member.backup.restore import restore as restore_into
-    from wal.disk import OsDisk
-
     if bool(bump_revision) != mark_compacted:
         raise click.UsageError("--bump-revision and --mark-compacted must be used together")
     config = member_config(options)
@@ -106,10 +108,6 @@ def member_config(options: Mapping[str, str | None]) -> ServerConfig:
 
 def inherit_owner(data_dir: str) -> None:
     """Give the files that root restored to the data directory's owner, who runs the member."""
-    from kvstore.member.node.storage.archive import former_clusters
-    from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
-    from wal.disk import OsDisk
-
     owner = Path(data_dir).stat()
     if os.geteuid() != 0 or owner.st_uid == 0:
         return
@@ -192,8 +190,6 @@ def warn_of_other_directory(config: ServerConfig, options: Mapping[str, str | No
 @contextlib.contextmanager
 def disk_errors(file: Path | str) -> Iterator[None]:
     """Convert disk and corruption errors into command errors."""
-    from wal.errors import WalError
-
     try:
         yield
     except WalError as error:

@@ -30,6 +30,9 @@ from kvstore.member.backup import BUMP_REVISION
 from kvstore.shared.runtime.portable import set_mode
 from kvstore.util.sizes import format_size
 from wal.durability import sync_directory, sync_file
+lazy from kvstore.member.backup.destinations import summarize_path_or_url
+lazy from kvstore.member.backup.encryption import encrypt
+lazy from wal.disk import OsDisk
 
 
 @click.group(cls=ClientGroup)
@@ -61,8 +64,6 @@ def save(client: Client, file: str, encryption: Encryption) -> None:
     try:
         with survivor_advice(), open(part, "wb", opener=_open_private) as sink:
             if recipients:
-                from kvstore.member.backup.encryption import encrypt
-
                 encrypt(fetch, recipients, sink.write)
             else:
                 fetch(sink.write)
@@ -95,10 +96,6 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
     file is rejected, with the offset of the corruption. FILE may be a URL such as
     s3://bucket/path/name.
     """
-    # Imported here because `kvstore snapshot save` does not need the server's modules.
-    from kvstore.member.backup.destinations import summarize_path_or_url
-    from wal.disk import OsDisk
-
     with disk_errors(file):
         backup = summarize_path_or_url(
             OsDisk(no_loop), file, or_cluster_key(identities), reading_keys(key_files)

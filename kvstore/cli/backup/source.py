@@ -13,6 +13,11 @@ from kvstore.cli.common.param_types import with_options
 from kvstore.tools.common.retry import print_status
 from kvstore.util.quoting import escape_bytes
 from kvstore.util.sizes import format_size
+lazy from kvstore.cli.backup.restore import disk_errors, no_loop
+lazy from kvstore.member.backup.destinations import open_path_or_url
+lazy from kvstore.member.backup.encryption import decrypting
+lazy from kvstore.member.backup.prefix import read_prefix
+lazy from wal.disk import OsDisk
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import Listing
@@ -36,13 +41,6 @@ class BackupSource(NamedTuple):
         Raises:
             click.ClickException: The backup is unreadable or corrupt, or lacks the prefix.
         """
-        # Imported lazily: without a backup, the commands do not need the server's modules.
-        from kvstore.cli.backup.restore import disk_errors, no_loop
-        from kvstore.member.backup.destinations import open_path_or_url
-        from kvstore.member.backup.encryption import decrypting
-        from kvstore.member.backup.prefix import read_prefix
-        from wal.disk import OsDisk
-
         path = self.path
         with disk_errors(path), open_path_or_url(OsDisk(no_loop), path) as read:
             keys = reading_keys(self.key_files)

@@ -9,6 +9,7 @@ from kvstore.changes.consequences.reader import checked
 from kvstore.cli.common.escaping import write_lines
 from kvstore.client.lowlevel import run
 from kvstore.types import NoticeKind
+lazy from kvstore.changes.rollouts import PrefixActivity, write_warnings
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -23,8 +24,6 @@ def warn_about(transport: Transport, action: Action) -> None:
 
 def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> None:
     """Print the rollouts that concern some writes, or a prefix that is read."""
-    # Imported lazily for startup time.
-    from kvstore.changes.rollouts import PrefixActivity, write_warnings
 
     async def of_prefix(prefix: bytes) -> AsyncIterator[str]:
         for warning in (await PrefixActivity.read(transport.invoke, prefix)).warnings():

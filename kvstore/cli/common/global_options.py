@@ -21,6 +21,7 @@ from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer
 from kvstore.errors import ConfigError, KvError
 from kvstore.tools.errors import NoHealthReportError
+lazy from kvstore.util.durations import nanoseconds
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
 """Environment variable prefixes, in order of precedence."""
@@ -81,8 +82,6 @@ class DurationType(click.ParamType[float]):
         try:
             seconds = float(value)
         except ValueError:
-            from kvstore.util.durations import nanoseconds  # Imported lazily for startup time.
-
             duration_ns = nanoseconds(value)
             # Rounding down could turn a short duration into 0.
             seconds = math.nan if duration_ns is None else -(-duration_ns // 10**6) / 1000

@@ -9,6 +9,8 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.types import SKIPPED_FORBIDDEN, SKIPPED_LIMIT, SKIPPED_SECRET, KeyValue, Record
 from kvstore.util.quoting import counted as counted
 from kvstore.util.quoting import quoted
+lazy from kvstore.cli.common import output_fields, output_json
+lazy from kvstore.member.api.grpc.encode import encode
 
 _SKIPPED: Final = {
     SKIPPED_FORBIDDEN: "this covers only the keys that you have permission for",
@@ -23,17 +25,10 @@ def show(response: Record, simple: Callable[[], None]) -> None:
     if form == "simple":
         simple()
     elif form == "fields":
-        from kvstore.cli.common import output_fields
-
         output_fields.write(response, as_hex=current_options().hex)
     elif form == "protobuf":
-        # The server's encoder is slow to import.
-        from kvstore.member.api.grpc.encode import encode
-
         sys.stdout.buffer.write(encode(response))
     else:
-        from kvstore.cli.common import output_json
-
         write_line(output_json.encode(response, as_hex=current_options().hex))
 
 

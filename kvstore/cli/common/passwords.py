@@ -6,6 +6,8 @@ from typing import cast
 
 import click
 
+lazy from kvstore.util.text_encoding import decode_text
+
 
 def parse_login(user: str, password: str | None) -> tuple[str, str]:
     """Split ``--user name[:password]``, prompting for the password if it is missing.
@@ -48,8 +50,6 @@ def new_password(name: str, *, from_stdin: bool, single_line: bool = False) -> s
 
 
 def _first_line(source: BufferedIOBase, *, single_line: bool) -> str:
-    from kvstore.util.text_encoding import decode_text  # Imported lazily.
-
     data = source.read1() if single_line else b""
     if b"\n" not in data:
         data += source.readline()

@@ -10,12 +10,15 @@ Arguments are normalized before click parses them, so that click sees only one s
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
+lazy import difflib
 
 import click
 
 from kvstore.cli.common.examples import CommandWithExample, example_section
 from kvstore.cli.common.platforms import check_supported
 from kvstore.tools.errors import ArgumentError, ToolError
+lazy from kvstore.cli.common import suggestions
+lazy from kvstore.cli.common.help_search import RECIPES_ADVICE, search_help
 
 _BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False, "true": True, "false": False}
 _TYPOGRAPHIC_DASHES: Final = ("–", "—")
@@ -215,8 +218,6 @@ def _with_named(positional: list[str], named: Mapping[int, str]) -> list[str]:
 
 def _with_advice(message: str, ctx: click.Context) -> str:
     """Add the command's example to a usage error, and the command that may have been meant."""
-    from kvstore.cli.common import suggestions  # Needed only for errors.
-
     is_top_level = ctx.parent is ctx.find_root()
     advice = suggestions.related_command(ctx.info_name or "") if is_top_level else ""
     paragraphs = (message, example_section(ctx).rstrip(), advice)
@@ -225,12 +226,6 @@ def _with_advice(message: str, ctx: click.Context) -> str:
 
 def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[str]) -> None:
     """Reject an unknown command, and name the commands that may have been meant."""
-    # These are needed only for errors.
-    import difflib
-
-    from kvstore.cli.common import suggestions
-    from kvstore.cli.common.help_search import RECIPES_ADVICE, search_help
-
     typed = args[0]
     message = f"No such command {typed!r}"
     if ctx.parent is None and (advice := suggestions.alternative_command(args)):
@@ -247,8 +242,6 @@ def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[st
 
 def suggest_option(name: str, options: Mapping[str, click.Option]) -> None:
     """Reject another program's option with advice, before ``-detailed`` is read as ``-d``."""
-    from kvstore.cli.common import suggestions  # Rarely needed.
-
     if advice := suggestions.alternative_option(name, options):
         raise click.NoSuchOption(name, f"No such option: {name}; {advice}.")
 
@@ -311,8 +304,6 @@ def _lookup(name: str, options: Mapping[str, click.Option]) -> click.Option:
     option = options.get(name)
     if option is not None:
         return option
-    import difflib  # Needed only for errors.
-
     message = f"No such option: {name}"
     if not name.startswith("--"):
         message += " (put -- before an argument that begins with -)"

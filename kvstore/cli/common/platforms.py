@@ -4,6 +4,8 @@ from typing import Final
 
 import click
 
+lazy from kvstore.shared.runtime.portable import is_posix
+
 SERVER_COMMANDS: Final = frozenset(
     {
         "serve",
@@ -28,8 +30,6 @@ def check_supported(group: click.Context, name: str) -> None:
     command = f"{group.command.name} {name}" if group.parent else name
     if command not in SERVER_COMMANDS:
         return
-    from kvstore.shared.runtime.portable import is_posix  # Imported lazily for startup time.
-
     if not is_posix():
         raise click.ClickException(
             f"'kvstore {command}' requires Linux or macOS; on Windows, run it in WSL or a "

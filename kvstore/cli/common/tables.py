@@ -1,6 +1,7 @@
 """Table layouts. Each takes rows of text, of which the first holds the headers."""
 
 from collections.abc import Sequence
+lazy import shutil
 
 type Rows = Sequence[Sequence[str]]
 
@@ -18,8 +19,6 @@ def fit_terminal(rows: Rows) -> list[str]:
 
     No value is truncated or split, so each can be copied.
     """
-    import shutil  # Imported lazily for startup time.
-
     width = shutil.get_terminal_size().columns
     for lines in (with_borders(rows), _in_columns(rows), _in_sections(rows, width)):
         if max(map(len, lines)) <= width:

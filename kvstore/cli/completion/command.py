@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 import click
+lazy from click.shell_completion import PowerShellComplete
 
 from kvstore.cli.common.escaping import escape_bytes
 from kvstore.cli.common.global_options import FORMS, ClientCommand
@@ -75,8 +76,6 @@ def completion(ctx: click.Context, shell: str) -> None:
     if shell in scripts:
         print(scripts[shell], end="")
         return
-    from click.shell_completion import PowerShellComplete  # Cannot complete keys.
-
     print(PowerShellComplete(ctx.find_root().command, {}, "kvstore", "_KVSTORE_COMPLETE").source())
 
 

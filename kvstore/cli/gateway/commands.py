@@ -31,14 +31,23 @@ from kvstore.shared.runtime.fd_limits import raise_fd_limit, side_connections_ma
 from kvstore.shared.runtime.hangup import surviving_hangup, unblock_hangup
 from kvstore.shared.runtime.log_levels import LEVELS
 from kvstore.shared.runtime.portable import cpu_count
+lazy from kvstore.cli.serve.serve import loop_factory
+lazy from kvstore.gateway.discovery.dns_server import DnsSockets, open_dns_sockets
+lazy from kvstore.gateway.listeners import (
+    ListeningSockets,
+    for_each_process,
+    incoming_tls,
+    open_sockets,
+)
+lazy from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX
+lazy from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
+lazy from kvstore.gateway.shared_memory import SharedBuffers
+lazy from kvstore.gateway.worker import Worker, WorkerSettings
+lazy from kvstore.routes.headers.client_ip import Networks, read_networks, read_trusted_headers
+lazy from kvstore.shared.tracing.settings import TracingSettings, read_environment
 
 if TYPE_CHECKING:
-    from kvstore.gateway.discovery.dns_server import DnsSockets
-    from kvstore.gateway.listeners import ListeningSockets
-    from kvstore.gateway.worker import WorkerSettings
-    from kvstore.routes.headers.client_ip import Networks
     from kvstore.shared.http.tls.client import OutgoingTls
-    from kvstore.shared.tracing.settings import TracingSettings
 
 log = logging.getLogger("kvstore.gateway")
 
@@ -185,13 +194,7 @@ def run(
         # Not aconnect(), which would read the variables that the flags have overridden.
         make_store = async_store_factory(client.transport)
     count = workers or cpu_count()
-    from kvstore.cli.serve.serve import loop_factory
-    from kvstore.gateway import worker
-    from kvstore.gateway.listeners import for_each_process
-    from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX
-    from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
-    from kvstore.gateway.shared_memory import SharedBuffers
-    from kvstore.routes.headers.client_ip import read_networks, read_trusted_headers
+    from kvstore.gateway import worker  # noqa: PLC0415 - must load before the ports open
 
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
     headers = read_trusted_headers(filter(str.strip, trusted_headers.split(",")), proxies)
@@ -259,16 +262,12 @@ def _dns_sockets(addresses: Sequence[str], zone: str | None) -> DnsSockets | Non
         if zone is not None:
             raise click.UsageError("--dns-zone requires --listen-dns")
         return None
-    from kvstore.gateway.discovery.dns_server import open_dns_sockets
-
     sockets = open_dns_sockets(addresses, zone)
     log.info("serving DNS on %s", ", ".join(addresses))
     return sockets
 
 
 def _tracing() -> TracingSettings:
-    from kvstore.shared.tracing.settings import read_environment
-
     settings = read_environment(os.environ)
     for warning in settings.warnings:
         log.warning(warning)
@@ -283,8 +282,6 @@ def _open_sockets(
     proxies: Networks,
 ) -> tuple[ListeningSockets, ListeningSockets]:
     """Open the sockets for clients, and those for metrics."""
-    from kvstore.gateway.listeners import incoming_tls, open_sockets
-
     addresses = (*internal, *public)
     if any("," in address for address in metrics):
         raise click.UsageError("--listen-metrics: takes no options; repeat it for more addresses")
@@ -320,8 +317,6 @@ def _run_worker(
     admin_sockets: ListeningSockets,
     settings: WorkerSettings,
 ) -> int:
-    from kvstore.gateway.worker import Worker
-
     async def work() -> None:
         async with make_store() as db:
             worker = Worker(db, settings, random.Random(secrets.randbits(64)))

@@ -36,6 +36,7 @@ from kvstore.shared.http.tls.server import wall_clock
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.util.quoting import escape_text
+lazy from kvstore.shared.issuers import jwks_fetch
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -110,10 +111,7 @@ def explain(
 async def _authenticate(
     stored: Stored, head: RequestHead, *, is_open: bool, is_delegated: bool
 ) -> AuthResult:
-    # Imported lazily, so that other gateway commands do not pay for importing aiohttp.
-    from kvstore.shared.issuers.jwks_fetch import fetch_keys
-
-    registry = ConsumerRegistry(fetch_keys, time.monotonic, wall_clock)
+    registry = ConsumerRegistry(jwks_fetch.fetch_keys, time.monotonic, wall_clock)
     try:
         registry.apply(stored)
         result = registry.consumers.identify(

@@ -7,6 +7,7 @@ from typing import Final
 import click
 
 from kvstore.shared.http.tls.settings import TlsSettings
+lazy from kvstore.shared.http.tls.client import OutgoingTls
 
 _PAIR_FILES: Final = {
     "--cert-file": "Certificate chain for https addresses (PEM). Repeat it to select by server "
@@ -80,8 +81,6 @@ def instance_tls_options[T](function: Callable[..., T]) -> Callable[..., T]:
         *args: object,
         **kwargs: object,
     ) -> T:
-        from kvstore.shared.http.tls.client import OutgoingTls
-
         if bool(instance_cert_file) != bool(instance_key_file):
             raise click.UsageError(
                 "--instance-cert-file and --instance-key-file must be used together"

@@ -58,6 +58,8 @@ from kvstore.tools.membership.replace import current_members
 from kvstore.tools.service_role import Grants, granted_roles
 from kvstore.util.durations import whole_seconds
 from kvstore.util.quoting import counted
+lazy from kvstore.member.node.root_reset import request_path
+lazy from kvstore.tools.doctor.diagnose import diagnose
 
 BCRYPT_COST: Final = 10
 
@@ -552,8 +554,6 @@ def rotate_ca(directory: Path, step: str, days: int | None, *, force: bool) -> N
 
 
 def _members(directory: Path) -> Sequence[MemberHealth]:
-    from kvstore.tools.doctor.diagnose import diagnose  # Imported lazily for startup time.
-
     with _admin_client(directory) as admin:
         diagnosis = diagnose(admin, cluster=False)
     if not diagnosis.members:
@@ -599,9 +599,6 @@ def reset_password(data_dir: Path, *, password_stdin: bool) -> None:
     The member sets the password for the whole cluster when it next starts. This also works for
     clusters that 'kvstore init' did not create.
     """
-    # Imported lazily, with the node's modules.
-    from kvstore.member.node.root_reset import request_path
-
     path = request_path(str(data_dir))
     if not (path.parent / "wal").is_dir():
         raise ConfigError(f"{data_dir} contains no log; pass a member's --data-dir")

@@ -32,6 +32,7 @@ from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.types import BatchRequest, KeyHint
+lazy from kvstore.cli.keys.edit_prefix import PrefixEditing
 
 _HEX_LINE_BYTES: Final = 16
 
@@ -60,8 +61,6 @@ def edit(
     """
     store = Store(client.transport)
     if prefix or is_document(store, encoded(key)):
-        from kvstore.cli.keys.edit_prefix import PrefixEditing  # Imported lazily for startup time.
-
         PrefixEditing(client, encoded(key), reveal=reveal, force=force, unmask=unmask).run()
         return
     Editing(

@@ -20,6 +20,9 @@ from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes
+lazy from kvstore.cli.common.consequences import warn_about_rollouts
+lazy from kvstore.cli.keys.hints import explain_no_match
+lazy from kvstore.cli.keys.retained import read_retained
 
 
 def _revisions(function: Callable[..., None]) -> Callable[..., None]:
@@ -96,14 +99,10 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
         sys.stdout.flush()
         print("more keys match; raise --limit to see them", file=sys.stderr)
     if not response.count and not (request.revision or moment) and is_interactive():
-        from kvstore.cli.keys.hints import explain_no_match  # Imported lazily for startup time.
-
         explain_no_match(client, "get", request.key, request.range_end)
     # A serializable read must work without a leader, which the check needs.
     is_past = request.revision or moment
     if is_interactive() and not (is_past or request.serializable or options["range_end"]):
-        from kvstore.cli.common.consequences import warn_about_rollouts  # Slow to import.
-
         warn_about_rollouts(client.transport, encoded(options["key"]))
 
 
@@ -113,8 +112,6 @@ def _read(client: Client, request: t.RangeRequest, moment: datetime | None) -> t
     except KvError as error:
         if moment is None or not ErrorKind.COMPACTED.matches(error):
             raise
-        from kvstore.cli.keys.retained import read_retained  # Imported lazily for startup time.
-
         return read_retained(client, request, moment, error)
     return client.call(calls.RANGE, request)
 

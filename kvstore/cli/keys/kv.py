@@ -39,6 +39,7 @@ from kvstore.client.neighbors import SAMPLE_KEYS
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.tools.expiring_put import put_with_ttl
 
 
 @click.command(cls=ClientCommand)
@@ -87,8 +88,6 @@ def put(client: Client, **options: Any) -> None:
         return response
 
     if options["ttl"]:
-        from kvstore.tools.expiring_put import put_with_ttl  # Imported lazily for startup time.
-
         response = put_with_ttl(client, request, options["ttl"], write)
     else:
         response = write(request)

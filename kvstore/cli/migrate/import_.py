@@ -27,6 +27,7 @@ from kvstore.tools.migration.import_writes import ImportWriter
 from kvstore.tools.migration.live_import import LiveImport
 from kvstore.tools.migration.replicator import BUMP_MARGIN, SourcePrefix, compare_keys
 from kvstore.types import OPEN_END, DeleteRangeRequest
+lazy from kvstore.member.etcd_import.etcd import EtcdReader
 
 REPORT_SECONDS: Final = 5.0
 _POLL_SECONDS: Final = 0.05
@@ -85,8 +86,6 @@ def import_(
 
 
 def _import_file(file: str, flags: dict[str, Any]) -> None:
-    from kvstore.member.etcd_import.etcd import EtcdReader
-
     if "://" in file:
         raise click.UsageError(
             "FILE must be a local path: download the snapshot, or use --from for a running etcd"

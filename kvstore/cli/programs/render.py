@@ -4,7 +4,7 @@ import contextlib
 import os
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -32,9 +32,8 @@ from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Instances, Renderer
 from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
-
-if TYPE_CHECKING:
-    from kvstore.tools.programs.template import Template
+lazy from kvstore.tools.programs.render_output import RenderOutput
+lazy from kvstore.tools.programs.template import Template
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
@@ -114,10 +113,6 @@ def render(
     rejected change is retried. If DEST is -, the result is printed once. A template without keys
     needs no --prefix.
     """
-    # Imported lazily for `kvstore --help`.
-    from kvstore.tools.programs.render_output import RenderOutput
-    from kvstore.tools.programs.template import Template
-
     queue_stderr()
     if len(paths) != (1 if format_name else 2):
         raise click.UsageError("expected TEMPLATE and DEST, or --format and only DEST")
@@ -214,8 +209,6 @@ def _check_service(service: str, instance: str | None, *, no_report: bool) -> No
 
 
 def _check_template(source: Path) -> None:
-    from kvstore.tools.programs.template import Template
-
     try:
         Template(Path(rereadable(str(source))))
     except Rejected as error:

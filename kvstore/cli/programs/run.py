@@ -8,7 +8,7 @@ import signal
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -48,9 +48,7 @@ from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor, Values
 from kvstore.types import FILES_FORMAT
-
-if TYPE_CHECKING:
-    from kvstore.tools.programs.probes import Probes
+lazy from kvstore.tools.programs.probes import Probes, serve_probes
 
 
 class _SignalType(click.ParamType[int]):
@@ -367,8 +365,6 @@ def _readiness(
 def _probes(address: str | None) -> contextlib.AbstractContextManager[Probes | None]:
     if address is None:
         return contextlib.nullcontext()
-    from kvstore.tools.programs.probes import serve_probes  # Imported lazily for startup time.
-
     return serve_probes(address)
 
 

@@ -25,6 +25,8 @@ from kvstore.cli.serve.cluster_nodes import (
 )
 from kvstore.cli.serve.cluster_view import LiveView, PlainView
 from kvstore.cli.serve.processes import NodeProcess, stop_all
+lazy from kvstore.cli.backup.seed import restore_locally
+lazy from kvstore.member.config.server import ServerConfig
 
 POLL_SECONDS: Final = 0.5
 STARTUP_POLL_SECONDS: Final = 0.1
@@ -166,10 +168,6 @@ def cluster(
 
 
 def _restore(nodes: Sequence[LocalNode], file: str, identities: Sequence[Any]) -> None:
-    # Imported here because an ordinary start does not need the server's modules.
-    from kvstore.cli.backup.seed import restore_locally
-    from kvstore.member.config.server import ServerConfig
-
     if used := [node.data_dir for node in nodes if (node.data_dir / "member").exists()]:
         raise click.UsageError(
             f"{used[0]} already has data: omit --from-backup to start that cluster, or choose "

@@ -3,6 +3,9 @@
 from collections.abc import Sequence
 from typing import Self
 
+lazy from rich.live import Live
+lazy from rich.table import Table
+
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
 
@@ -69,8 +72,6 @@ class LiveView:
     """A table that is redrawn in place."""
 
     def __init__(self) -> None:
-        from rich.live import Live
-
         self._live = Live(auto_refresh=False, transient=True)
         self._ready = False
 
@@ -83,8 +84,6 @@ class LiveView:
 
     def show(self, rows: Rows) -> None:
         """Draw the table."""
-        from rich.table import Table
-
         caption = "Ctrl-C stops all nodes" if self._ready else "starting…"
         table = Table(title="kvstore cluster", caption=caption, title_justify="left")
         for heading in ("node", "clients", "role", "term", "revision", "size", "pid"):

@@ -21,6 +21,7 @@ from kvstore.member.config.sources import data_directories, load, spellings, var
 from kvstore.member.config.unsupported import UNSUPPORTED
 from kvstore.shared.runtime.file_checks import reread
 from kvstore.shared.runtime.hangup import surviving_hangup
+lazy from kvstore.member.dry_run import startup_errors
 
 _log = logging.getLogger("kvstore.serve")
 _Command = Callable[..., int]
@@ -113,8 +114,6 @@ def _check_config(flags: dict[str, str], data_dir: str) -> None:
 
 
 def _dry_run(config: ServerConfig, directories: dict[str, str]) -> int:
-    from kvstore.member.dry_run import startup_errors
-
     errors = asyncio.run(startup_errors(config, directories))
     for error in errors:
         _log.error("%s", error)
@@ -129,8 +128,7 @@ def _run(
 ) -> int:
     # Loading modules creates little garbage, and collecting would take an eighth of startup.
     gc.disable()
-    # Imported here so that `kvstore serve --help` does not load the server.
-    from kvstore.member.daemon import run
+    from kvstore.member.daemon import run  # noqa: PLC0415 - must load before the freeze
 
     gc.freeze()
     gc.enable()
@@ -141,7 +139,7 @@ def _run(
 def loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
     """Return a factory for the fastest available event loop."""
     try:
-        import uvloop
+        import uvloop  # noqa: PLC0415 - optional
     except ImportError:
         return asyncio.new_event_loop
     return uvloop.new_event_loop

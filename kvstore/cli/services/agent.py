@@ -9,7 +9,7 @@ import socket
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -22,10 +22,12 @@ from kvstore.shared.runtime import sd_notify
 from kvstore.shared.runtime.fd_limits import raise_fd_limit, relayed_connections_max
 from kvstore.tools.programs.registration import local_host
 from kvstore.types.service_instance import parse_instance
-
-if TYPE_CHECKING:
-    from kvstore.agent.cluster import Cluster
-    from kvstore.agent.server import AgentSettings
+lazy from kvstore.agent.cluster import Cluster
+lazy from kvstore.agent.data_directory import last_address
+lazy from kvstore.agent.instances import Node
+lazy from kvstore.agent.member_checks import configured_token
+lazy from kvstore.agent.server import CONNECTIONS_MAX, AgentSettings, running_agent
+lazy from kvstore.cli.serve.serve import loop_factory
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -104,14 +106,6 @@ def agent(
     the last good document while the cluster is down. Each request uses its own token, or the
     default token; a token in the global options is used only to list the members.
     """
-    # Imported lazily, so that help and completion do not load aiohttp.
-    from kvstore.agent.cluster import Cluster
-    from kvstore.agent.data_directory import last_address
-    from kvstore.agent.instances import Node
-    from kvstore.agent.member_checks import configured_token
-    from kvstore.agent.server import CONNECTIONS_MAX, AgentSettings
-    from kvstore.cli.serve.serve import loop_factory
-
     address = re.fullmatch(r"(\[[^]]+\]|[^:]+):([0-9]{1,5})", listen)
     if address is None or int(address[2]) >= 2**16:
         raise click.UsageError(
@@ -175,8 +169,6 @@ def _checked_advertise(address: str | None) -> str:
 
 
 async def _run(settings: AgentSettings, cluster: Cluster) -> None:
-    from kvstore.agent.server import running_agent
-
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)

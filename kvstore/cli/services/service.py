@@ -45,6 +45,7 @@ from kvstore.types.service_drain import (
 )
 from kvstore.types.service_health import DRAINING, KEPT, registered_status
 from kvstore.types.service_instance import AGENT_STATE
+lazy from kvstore.tools.common.readable import readable_ranges
 
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
@@ -370,9 +371,6 @@ def _permitted_instances(client: Client) -> tuple[list[Item], int]:
     except KvError as error:
         if error != DENIED:
             raise
-        # Imported lazily, so that `service register` does not load the store's code.
-        from kvstore.tools.common.readable import readable_ranges
-
         if not (parts := readable_ranges(Store(client.transport), SERVICES)):
             raise
     items, revision = [], 0

@@ -11,12 +11,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from functools import cache
 from typing import Final, NamedTuple
+lazy import asyncio
 
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.http1 import HttpConnection
 from kvstore.client.transport.pool import BlockingConnection
 from kvstore.resolver import RESOLVER, connect_any, open_socket
 from kvstore.types.service_instance import TCP, ServiceInstance
+lazy from kvstore.client.transport.aio import AsyncConnection
 
 _OUT_OF_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _SERVING: Final = b"\0\0\0\0\2\x08\1"
@@ -133,8 +135,6 @@ async def run_probe(probe: Probe, send: Send) -> ProbeResult:
 async def send_blocking(probe: Probe) -> ProbeResult:
     """Send a probe on a new connection, blocking instead of suspending."""
     if probe.protocol != "http":
-        import asyncio
-
         return asyncio.run(send_async(probe))
     addresses = RESOLVER.resolve(probe.host, probe.port, probe.seconds)
     sock, _ = open_socket(probe.host, probe.port, addresses, probe.seconds)
@@ -147,11 +147,6 @@ async def send_blocking(probe: Probe) -> ProbeResult:
 
 async def send_async(probe: Probe) -> ProbeResult:
     """Send a probe on a new asyncio connection."""
-    # Imported lazily, because the synchronous client does not load asyncio.
-    import asyncio
-
-    from kvstore.client.transport.aio import AsyncConnection
-
     host, port, context = probe.host, probe.port, _context(probe)
 
     async def connect(ip: str) -> AsyncConnection:
@@ -169,7 +164,7 @@ async def send_async(probe: Probe) -> ProbeResult:
 
 async def _send_http2(probe: Probe) -> ProbeResult:
     try:
-        from kvstore.shared.http.exchange import exchange, http2_pool
+        from kvstore.shared.http.exchange import exchange, http2_pool  # noqa: PLC0415 - optional
     except ImportError:
         raise OSError("HTTP/2 checks need the package kvstore, not kvstore-client") from None
     with http2_pool(probe.host, probe.port, _context(probe), probe.tls_name) as pool:

@@ -7,6 +7,7 @@ from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, Va
 from functools import partial
 from pathlib import Path
 from typing import Any, Self
+lazy import asyncio
 
 import msgspec
 
@@ -232,8 +233,6 @@ class AsyncMirror(BaseMirror, AsyncScope):
         await self._saved()
 
     async def _saved(self) -> None:
-        import asyncio  # Imported lazily, because the synchronous client does not need it.
-
         if self._file is not None:
             await asyncio.to_thread(self._cache_thread.wait)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from typing import Final, NamedTuple
+lazy import hashlib
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods
@@ -110,8 +111,6 @@ class MaintenanceMethods(ClientMethods):
         Raises:
             KvError: The snapshot is corrupt or truncated (DATA_LOSS).
         """
-        import hashlib  # Imported lazily for startup time.
-
         digest = hashlib.sha256()
         previous: t.SnapshotResponse | None = None
         size = 0

@@ -10,6 +10,7 @@ from kvstore.client.watch.errors import WatchCanceledError
 from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus, OnStatus
 from kvstore.errors import KvError
 from kvstore.types import WatchCreateRequest, WatchResponse
+lazy from kvstore.client.watch.watcher import ResumingWatch
 
 __all__ = ["IDLE_SECONDS", "Watch", "WatchCanceledError"]
 
@@ -34,8 +35,6 @@ class Watch:
         clock: Callable[[], float] = time.monotonic,
         pause: Callable[[float], None] = time.sleep,
     ) -> None:
-        from kvstore.client.watch.watcher import ResumingWatch  # Slow to import.
-
         async def wait(seconds: float) -> None:
             pause(seconds)
 

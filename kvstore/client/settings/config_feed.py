@@ -5,6 +5,7 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from typing import Any, Final
+lazy import asyncio
 
 import kvstore.types as t
 from kvstore.client.models import quote_key
@@ -396,8 +397,6 @@ class BaseConfigFeed:
         if isinstance(self._transport, Transport):
             self._cache_thread.wait()
         else:
-            import asyncio  # Imported here so that synchronous programs do not load it.
-
             await asyncio.to_thread(self._cache_thread.wait)
 
     def _judge(self, view: ConfigView, error: str) -> None:

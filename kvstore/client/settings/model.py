@@ -9,6 +9,9 @@ from kvstore.client.pydantic_types import pydantic_decoder, pydantic_schema, use
 from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import describe_violations
 from kvstore.documents.schema_shape import Shape
+lazy from kvstore.client.settings.msgspec_types import msgspec_decoder, msgspec_schema
+lazy from kvstore.documents.layers import Layer, ParsedLayers
+lazy from kvstore.documents.values import encode_json
 
 ERRORS_MAX: Final = 10
 _FROM_VALIDATORS: Final = ("value_error", "assertion_error", "type_error")
@@ -30,9 +33,6 @@ class Model[T]:
         if uses_pydantic(kind):
             self.decode, schema = pydantic_decoder(kind), pydantic_schema(kind)
         else:
-            # Imported here, because msgspec.inspect would slow the start of every command.
-            from kvstore.client.settings.msgspec_types import msgspec_decoder, msgspec_schema
-
             self.decode, schema = msgspec_decoder(kind), msgspec_schema(kind)
         self._shape = Shape([schema], schema.get("$defs", {}))
         if "object" not in (self._shape.types or ()):
@@ -44,10 +44,6 @@ class Model[T]:
         Raises:
             ValueError: The view violates a policy, or a value cannot be parsed.
         """
-        # Imported here because it loads the YAML parser.
-        from kvstore.documents.layers import Layer, ParsedLayers
-        from kvstore.documents.values import encode_json
-
         if view.violations:
             raise ValueError(describe_violations(view))
         layers = [Layer.of(at, *each) for at, each in zip(prefixes, view.contents(), strict=True)]

@@ -69,7 +69,7 @@ def _program_secret() -> bytes | None:
         # Without a master, uWSGI's first process is a worker too.
         if not flags & _PF_FORKNOEXEC and "uwsgi" not in sys.modules:
             return None
-        import ctypes  # Some builds of Python lack it.
+        import ctypes  # noqa: PLC0415 - some builds of Python lack it
 
         getauxval = ctypes.CDLL(None).getauxval
     except OSError, ValueError, IndexError, ImportError, AttributeError:

@@ -33,6 +33,9 @@ from kvstore.util.prefixes import common_folder
 from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import YamlError, yaml_events
+lazy from kvstore.documents.parsing.flat import read_env, read_properties
+lazy from kvstore.documents.parsing.ini import read_ini
+lazy from kvstore.documents.parsing.toml_tree import read_toml
 
 FORMATS: Final = FILE_FORMATS
 SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -252,11 +255,6 @@ def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> list[Fil
         raise FormatError(
             f"a .{file_format} file may have at most {SMALL_FILE_BYTES_MAX >> 20} MiB"
         )
-    # Imported lazily for startup time.
-    from kvstore.documents.parsing.flat import read_env, read_properties
-    from kvstore.documents.parsing.ini import read_ini
-    from kvstore.documents.parsing.toml_tree import read_toml
-
     if file_format == "toml":
         return [FileDocument(read_toml(text))]
     if file_format == "properties":

@@ -2,12 +2,11 @@
 
 from typing import Final
 
+lazy from kvstore.routes.parsing.document_types import READERS, validation_error
+
 
 def _check_gateway_document(key: bytes, value: bytes) -> str:
     """Return why a gateway would reject a document. Other keys may hold anything."""
-    # Imported lazily, because few members need the gateway's parsers.
-    from kvstore.routes.parsing.document_types import READERS, validation_error
-
     is_document = key.startswith(tuple(prefix.encode() for prefix in READERS))
     return validation_error(key, value) if is_document else ""
 

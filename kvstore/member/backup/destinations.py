@@ -285,7 +285,7 @@ def _open_url(url: str) -> tuple[Any, str]:
     # has buffered, which varies with the sizes of the writes.
     options = {"fixed_upload_size": True} if scheme in ("s3", "s3a") else {}
     try:
-        from fsspec.core import url_to_fs  # An optional dependency.
+        from fsspec.core import url_to_fs  # noqa: PLC0415 - optional
 
         files, path = url_to_fs(url, **options)
     except ImportError as error:

@@ -18,7 +18,7 @@ _SECRET_PREFIX: Final = "AGE-SECRET-KEY-"  # noqa: S105 - not a secret
 def _age() -> Any:
     """Import the library, which only encrypted backups need."""
     try:
-        import pyrage
+        import pyrage  # noqa: PLC0415 - optional
     except ImportError as error:
         raise ConfigError("encrypted backups need pyrage; run 'pip install pyrage'") from error
     return pyrage

@@ -19,6 +19,7 @@ from kvstore.member.config.tls import tls_warnings
 from kvstore.member.config.unsupported import EXPERIMENTAL, UNSUPPORTED, check_unsupported
 from kvstore.shared.http.addresses import is_https
 from kvstore.shared.http.origins import LOCAL_PAGES_ONLY
+lazy from kvstore.member.config.file import read_settings
 
 PREFIXES: Final = ("KVSTORE_", "ETCD_")
 """Environment variable prefixes, in order of precedence."""
@@ -240,10 +241,6 @@ def _unknown_variables(environ: Mapping[str, str]) -> list[str]:
 
 
 def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, RawValue]:
-    from kvstore.member.config.file import (
-        read_settings,  # Imported lazily, because YAML takes 15 ms.
-    )
-
     try:
         data = read_file(path)
     except OSError as error:

@@ -36,8 +36,8 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
     Raises:
         KvError: The action is malformed or would fail.
     """
-    # Imported on first use, off the event loop.
-    from kvstore.changes.consequences import Reader, notices_for, summary_of
+    # This runs on the thread, where the import does not stall the event loop.
+    from kvstore.changes.consequences import Reader, notices_for, summary_of  # noqa: PLC0415
 
     if path not in _REQUESTS:
         message = f"unknown action; expected one of {', '.join(_REQUESTS)}"

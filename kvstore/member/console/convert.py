@@ -18,6 +18,17 @@ from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
 from kvstore.member.console.static_files import GUARDS
 from kvstore.util.text_encoding import decode_text
+lazy from kvstore.documents.lookalikes import apparent_type
+lazy from kvstore.documents.parsing.key_file import Document, write_document
+lazy from kvstore.documents.parsing.reader import (
+    FORMATS,
+    FileSyntaxError,
+    MissingPrefixError,
+    read_file,
+)
+lazy from kvstore.documents.planning.baseline import Stamp
+lazy from kvstore.member.console.consumer_keys import NewKey, add_key
+lazy from kvstore.member.console.folder_rules import RULES
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
@@ -105,16 +116,6 @@ class Converter:
 
 
 def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
-    # Imported on first use: most nodes never convert a file.
-    from kvstore.documents.lookalikes import apparent_type
-    from kvstore.documents.parsing.reader import (
-        FORMATS,
-        FileSyntaxError,
-        MissingPrefixError,
-        read_file,
-    )
-    from kvstore.documents.planning.baseline import Stamp
-
     file_format = query.get("format", "")
     if file_format not in ("", *FORMATS):
         raise bad_request(f"unknown format; expected one of {', '.join(FORMATS)}")
@@ -150,9 +151,6 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
 
 
 def _apply_rule(name: str, body: bytes) -> bytes:
-    from kvstore.member.console.consumer_keys import NewKey, add_key
-    from kvstore.member.console.folder_rules import RULES
-
     rules = RULES | {"consumer-key": (NewKey, add_key)}
     if name not in rules:
         raise HttpStatusError(404, Code.NOT_FOUND, f"unknown conversion {name!r}")
@@ -164,8 +162,6 @@ def _apply_rule(name: str, body: bytes) -> bytes:
 
 
 def _render(body: bytes) -> bytes:
-    from kvstore.documents.parsing.key_file import Document, write_document
-
     try:
         keys = msgspec.json.decode(body, type=_Keys)
     except ValueError as error:

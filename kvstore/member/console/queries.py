@@ -18,6 +18,7 @@ from kvstore.member.rpc.service import Service
 from kvstore.types import Record
 from kvstore.types.rows import Row
 from kvstore.waiting import wait_done
+lazy from kvstore.member.rpc.documents.worker import drive, on_loop
 
 PENDING_MAX: Final = 16
 """Maximum number of queries that are running or queued."""
@@ -30,7 +31,6 @@ _DETACHED: Final[set[asyncio.Task[Any] | None]] = set()
 
 async def detach() -> None:
     """Let the calling query finish even if its browser leaves, which otherwise cancels it."""
-    from kvstore.member.rpc.documents.worker import on_loop
 
     async def keep() -> None:
         _DETACHED.add(asyncio.current_task())
@@ -53,9 +53,6 @@ class Queries:
         Raises:
             KvError: The query failed, or too many are pending.
         """
-        # Imported on first use: most members never serve the console.
-        from kvstore.member.rpc.documents.worker import drive, on_loop
-
         if self._pending >= PENDING_MAX:
             message = "too many checks are in progress; retry shortly"
             raise HttpStatusError(429, Code.RESOURCE_EXHAUSTED, message)

@@ -19,6 +19,7 @@ import hashlib
 from collections.abc import Container, Iterator
 from contextlib import closing
 from typing import Final
+lazy import fcntl
 
 import google_crc32c
 import msgspec
@@ -180,8 +181,6 @@ def _check_not_in_use(file: File, path: str) -> None:
     """Take etcd's lock on the database, and hold it while the file is open."""
     if not isinstance(file, OsFile) or not is_posix():
         return
-    import fcntl
-
     try:
         fcntl.flock(file.descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -18,10 +18,10 @@ from kvstore.store.auth.passwords import (
 )
 from kvstore.store.auth.simple_tokens import SimpleTokens
 from kvstore.store.auth.token_config import FLAG, parse
+lazy from kvstore.store.auth.jwt import JwtTokens
 
 if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
-    from kvstore.store.auth.jwt import JwtTokens
     from wal.interfaces import Lane
 
 log = logging.getLogger("kvstore.auth")
@@ -192,9 +192,6 @@ def new_tokens(
     setting = parse(config.auth_token)
     if setting is None:
         return SimpleTokens(clock, config.auth_token_ttl_seconds, rng)
-    # Imported lazily: the JWT library adds 10% to startup time, and few nodes use it.
-    from kvstore.store.auth.jwt import JwtTokens
-
     tokens = JwtTokens(setting, read_file, wall_clock)
     if tokens.weakness:
         log.warning("%s: %s", FLAG, tokens.weakness)

@@ -18,6 +18,7 @@ from kvstore.shared.runtime.file_checks import (
 )
 from kvstore.store.auth import token_config
 from wal.encryption import Keyring
+lazy from kvstore.store.auth.jwt import JwtTokens
 
 log = logging.getLogger("kvstore.server")
 
@@ -34,8 +35,6 @@ def check_keys(config: ServerConfig, key_id: str) -> None:
 
 def _check_token_keys(config: ServerConfig) -> None:
     if (setting := token_config.parse(config.auth_token)) is not None:
-        from kvstore.store.auth.jwt import JwtTokens  # Imported lazily, because it loads slowly.
-
         JwtTokens(setting, reread, float)
 
 

@@ -156,8 +156,8 @@ class Console:
 
 
 async def _query(name: str, body: bytes, caller: CallContext, send: Send) -> object:
-    # Imported on first use, off the event loop.
-    from kvstore.member.console import changes, listings
+    # This runs on the thread, where the import does not stall the event loop.
+    from kvstore.member.console import changes, listings  # noqa: PLC0415
 
     if name == "change":
         return await changes.make_change(body, caller, send)

@@ -11,6 +11,10 @@ from functools import cache
 from typing import Any, Final
 
 import msgspec
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+lazy from cryptography.hazmat.primitives.serialization import load_pem_public_key
+lazy from jwt.algorithms import get_default_algorithms
 
 RSA: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
 CURVES: Final = {"P-256": "ES256", "P-384": "ES384", "P-521": "ES512", "Ed25519": "EdDSA"}
@@ -159,9 +163,6 @@ def read_key(value: object) -> Key:
 
 
 def _load_pem(data: bytes) -> Any:
-    from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import load_pem_public_key
-
     if b"PRIVATE KEY" in data:
         raise ValueError(
             "this is a private key; extract the public key with 'openssl pkey -pubout'"
@@ -175,8 +176,6 @@ def _load_pem(data: bytes) -> Any:
 
 
 def _checked(public: Any) -> tuple[tuple[str, ...], Any]:
-    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-
     if isinstance(public, rsa.RSAPublicKey):
         if public.key_size < RSA_BITS_MIN:
             raise ValueError(
@@ -206,7 +205,4 @@ def candidates(keys: Iterable[Key], key_id: str, algorithm: str) -> list[Key]:
 
 @cache
 def _algorithm(name: str) -> Any:
-    # Imported lazily: it takes about 100 ms, and many gateways never see a token.
-    from jwt.algorithms import get_default_algorithms
-
     return get_default_algorithms()[name]

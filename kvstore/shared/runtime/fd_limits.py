@@ -8,6 +8,7 @@ import errno
 import logging
 import os
 from typing import Final, NamedTuple
+lazy import resource
 
 log = logging.getLogger("kvstore.server")
 
@@ -33,8 +34,6 @@ def raise_fd_limit() -> int:
 
     Service managers set a soft limit of 1,024 for old programs, and a much higher hard limit.
     """
-    import resource  # Windows lacks it.
-
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = LIMIT_MAX if hard == resource.RLIM_INFINITY else min(hard, LIMIT_MAX)
     if soft == resource.RLIM_INFINITY or soft >= wanted:

@@ -8,6 +8,7 @@ forwards signals and reaps processes itself.
 import os
 import signal
 from typing import Final, NoReturn
+lazy from pathlib import Path
 
 _SI_KERNEL: Final = 0x80
 """The ``si_code`` of a signal from the terminal."""
@@ -35,8 +36,6 @@ def started_pid() -> int:
 
 def ends_container(pid: int) -> bool:
     """Return whether a process is the first one, or runs the first one's command."""
-    from pathlib import Path  # Every command loads this module, and few need this.
-
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes() == Path("/proc/1/cmdline").read_bytes()
     except OSError:

@@ -7,6 +7,7 @@ until it knows which command it runs, so that a server is also safe while its mo
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+lazy import logging
 
 
 def block_hangup() -> None:
@@ -24,7 +25,6 @@ def unblock_hangup() -> None:
 @contextmanager
 def surviving_hangup() -> Iterator[None]:
     """Log each SIGHUP and keep running, in this process and in those that it forks."""
-    import logging  # Not needed by the commands that only call the functions above.
 
     def report(*_: object) -> None:
         logging.getLogger("kvstore.signals").info(

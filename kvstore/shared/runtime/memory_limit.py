@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
+lazy import resource
 
 UNLIMITED_BYTES: Final = 1 << 60
 """Version 1 control groups report "no limit" as a number above this."""
@@ -44,8 +45,6 @@ def memory_limit() -> MemoryLimit | None:
 
 def resource_limits() -> Iterator[MemoryLimit]:
     """Yield the limits on the address space and the data segment."""
-    import resource  # Windows lacks it.
-
     for kind, source in ((resource.RLIMIT_AS, "ulimit -v"), (resource.RLIMIT_DATA, "ulimit -d")):
         soft, _ = resource.getrlimit(kind)
         if 0 <= soft < UNLIMITED_BYTES:

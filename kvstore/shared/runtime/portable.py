@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 from contextlib import suppress
+lazy import fcntl
 
 
 def is_posix() -> bool:
@@ -27,8 +28,6 @@ def set_mode(descriptor: int, mode: int) -> None:
 def try_lock(descriptor: int, *, is_shared: bool = False) -> bool:
     """Lock an open file until it is closed, or return False if it is locked. Windows is skipped."""
     if is_posix():
-        import fcntl
-
         try:
             fcntl.flock(descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -12,6 +12,8 @@ from typing import Any, Final
 from jwt.algorithms import get_default_algorithms
 from jwt.exceptions import PyJWTError
 from jwt.warnings import InsecureKeyLengthWarning
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.store.auth.identity import Identity
@@ -178,8 +180,5 @@ def _key_of_certificate(data: bytes) -> bytes:
     """Extract the public key if the data is a certificate, which etcd also accepts."""
     if b"-----BEGIN CERTIFICATE-----" not in data:
         return data
-    from cryptography import x509
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-
     public = x509.load_pem_x509_certificate(data).public_key()
     return public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)

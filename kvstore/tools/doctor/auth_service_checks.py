@@ -8,6 +8,8 @@ from kvstore.tools.doctor.service_checks import AUTH_SERVICE_DOWN_ID, VOID_ISSUE
 from kvstore.types import ServiceHealthResponse
 from kvstore.types.service_health import DOWN
 from kvstore.util.quoting import escape_text, noun_with_names
+lazy from kvstore.routes.dry_run import build_table
+lazy from kvstore.routes.parsing.stored_issuers import void_grants
 
 
 def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator[Problem]:
@@ -19,10 +21,6 @@ def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator
     stored = {item.key_bytes: item.value for item in store.items("gateway/issuers/")}
     if not stored:
         return
-    # The gateway's parsers are slow to import.
-    from kvstore.routes.dry_run import build_table
-    from kvstore.routes.parsing.stored_issuers import void_grants
-
     for name, reason in void_grants(stored).items():
         yield Problem(
             id=VOID_ISSUER_ID,

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
+lazy from cryptography import x509
 
 from kvstore.client import Client, Endpoint
 from kvstore.client.lowlevel import (
@@ -19,6 +20,8 @@ from kvstore.client.lowlevel import (
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.health.models import ClusterHealth, EndpointStatus, MemberHealth, RevocationList
 from kvstore.types import StatusResponse, calls
+lazy from kvstore.health.certificate_checks import describe_revocations
+lazy from kvstore.shared.http.tls.expiry import revocations_by_issuer
 
 PATH: Final = "/v1/cluster/health"
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -243,8 +246,6 @@ def file_seconds_left(path: str) -> float | None:
     """Return the time until the first certificate in a file expires, or None if that is unknown."""
     if not path or not Path(path).is_file():
         return None
-    from cryptography import x509
-
     try:
         chain = x509.load_pem_x509_certificates(Path(path).read_bytes())
     except OSError, ValueError:
@@ -257,9 +258,6 @@ def revocation_lists_beside(ca_file: str) -> tuple[RevocationList, ...]:
     path = Path(ca_file).parent / "crl.pem"
     if not ca_file or not path.is_file():
         return ()
-    from kvstore.health.certificate_checks import describe_revocations
-    from kvstore.shared.http.tls.expiry import revocations_by_issuer
-
     lists = revocations_by_issuer(str(path)).items()
     return tuple(describe_revocations(issuer, each) for issuer, each in lists)
 
@@ -272,7 +270,4 @@ def _seconds_left(connected: ssl.SSLSocket) -> float | None:
     data = connected.getpeercert(binary_form=True)
     if not data:
         return None
-    # The ssl module parses only verified certificates. Imported here because it loads slowly.
-    from cryptography import x509
-
     return x509.load_der_x509_certificate(data).not_valid_after_utc.timestamp() - _now()

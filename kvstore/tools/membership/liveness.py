@@ -7,6 +7,7 @@ operator's machine, and a process that lost its data responds to clients but not
 from kvstore.client import Client
 from kvstore.tools.errors import ToolError
 from kvstore.types import Member
+lazy from kvstore.tools.doctor import diagnose
 
 
 def is_alive(client: Client, member: Member) -> bool:
@@ -15,10 +16,8 @@ def is_alive(client: Client, member: Member) -> bool:
     Raises:
         ToolError: No other member can tell.
     """
-    from kvstore.tools.doctor.diagnose import survey  # Imported lazily for startup time.
-
     member_id = f"{member.ID:x}"
-    members = survey(client, cluster=False).members_of_one_cluster()
+    members = diagnose.survey(client, cluster=False).members_of_one_cluster()
     peers = [
         each for each in members if each.id != member_id and each.leader and not each.rebuilding
     ]

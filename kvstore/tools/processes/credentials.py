@@ -5,6 +5,8 @@ import os
 import subprocess
 import sys
 from typing import Final, NamedTuple
+lazy import grp
+lazy import pwd
 
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.processes.process_tree import child_status, worker_statuses
@@ -30,8 +32,6 @@ class Credentials(NamedTuple):
     @property
     def user_name(self) -> str:
         """The user's name, or its ID if it has no account."""
-        import pwd
-
         with contextlib.suppress(KeyError):
             return pwd.getpwuid(self.uid).pw_name
         return str(self.uid)
@@ -39,8 +39,6 @@ class Credentials(NamedTuple):
     @property
     def group_name(self) -> str:
         """The group's name, or its ID if it has none."""
-        import grp
-
         with contextlib.suppress(KeyError):
             return grp.getgrgid(self.gid).gr_name
         return str(self.gid)
@@ -74,8 +72,6 @@ def _from_status(status: dict[bytes, list[bytes]]) -> Credentials:
 
 def _from_ps(pid: int) -> Credentials:
     """Ask ``ps`` on macOS, which has no ``/proc``. The other groups are those of the account."""
-    import pwd
-
     command = ["ps", "-o", "ruid=", "-o", "uid=", "-o", "rgid=", "-p", str(pid)]
     real, uid, gid = map(
         int, subprocess.run(command, capture_output=True, check=False).stdout.split()

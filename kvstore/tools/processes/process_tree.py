@@ -102,7 +102,7 @@ def worker_statuses(main: int) -> list[dict[bytes, list[bytes]]]:
 def _set_subreaper(value: int) -> bool:
     if sys.platform == "linux":
         with contextlib.suppress(ImportError, OSError, AttributeError):
-            import ctypes  # Some builds of Python lack it.
+            import ctypes  # noqa: PLC0415 - some builds of Python lack it
 
             arguments = map(ctypes.c_ulong, (value, 0, 0, 0))
             return bool(ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *arguments) == 0)

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Sequence
 from functools import cache
-from typing import TYPE_CHECKING
 
 from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.layers import Layer
@@ -16,9 +15,7 @@ from kvstore.schemas.document import (
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.programs.feed import Rejected
 from kvstore.types import Policy
-
-if TYPE_CHECKING:
-    from kvstore.schemas.validator import PolicyValidator
+lazy from kvstore.schemas.validator import PolicyValidator
 
 
 def document_of(
@@ -43,9 +40,6 @@ def document_of(
 
     @cache
     def validator_of(policy: Policy) -> PolicyValidator:
-        # Imported lazily, because jsonschema is slow to load and only schemas need it.
-        from kvstore.schemas.validator import PolicyValidator
-
         return PolicyValidator(policy, limit=limit)
 
     try:

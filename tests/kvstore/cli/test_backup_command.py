@@ -106,7 +106,7 @@ def test_interval_with_a_unit_or_from_five_minutes_is_accepted(
 
 def test_read_replica_without_a_member_list_serves_a_backup(run, cluster, tmp_path, monkeypatch):
     report = EndpointHealth(EndpointStatus(url=""), ClusterHealth(members=(MemberHealth(id="1"),)))
-    monkeypatch.setattr("kvstore.tools.doctor.probe.ask", lambda *_: report)
+    monkeypatch.setattr("kvstore.cli.backup.age_keys.ask", lambda *_: report)
     cluster.responses["member_list"] = ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error()
     assert run("backup", f"--to={tmp_path}")[0] == 0
 
@@ -182,7 +182,7 @@ def test_backup_needs_a_key_if_only_another_member_is_encrypted(
 ):
     members = (MemberHealth(id="1"), MemberHealth(id="2", encryption_key="ab"))
     report = EndpointHealth(EndpointStatus(url=""), ClusterHealth(members=members))
-    monkeypatch.setattr("kvstore.tools.doctor.probe.ask", lambda *_: report)
+    monkeypatch.setattr("kvstore.cli.backup.age_keys.ask", lambda *_: report)
     cluster.responses["member_list"] = MemberListResponse(members=[Member(), Member()])
     code, _, err = run("backup", f"--to={tmp_path}")
     assert code != 0

@@ -7,7 +7,6 @@ import pytest
 
 from kvstore.cli.admin import upgrade
 from kvstore.testing import MemoryServer
-from kvstore.tools.upgrade import review
 from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.kvstore.cli.conftest import ask_in_memory
@@ -32,7 +31,7 @@ def reviewed(fake, monkeypatch):
 
     members = [a_member(number, version=PREVIOUS_VERSION) for number in (1, 2, 3)]
     monkeypatch.setattr(upgrade, "_members", lambda _: members)
-    monkeypatch.setattr(review, "review", given_findings)
+    monkeypatch.setattr("kvstore.cli.admin.upgrade_findings.review", given_findings)
     return clusters
 
 

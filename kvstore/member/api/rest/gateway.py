@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 import msgspec
 from msgspec import UNSET
 
+from kvstore.client.models import item_of
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
@@ -26,10 +27,13 @@ from kvstore.member.api.rest.serialize import json_response, revision_of
 from kvstore.member.api.rest.watch import RestWatches
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
+from kvstore.shared.http.tls.server import wall_clock
 from kvstore.types import SKIPPED_FORBIDDEN, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import ROUTES, SERVICES
 from kvstore.types.rows import Rest
+lazy from kvstore.client.discovery.gateway_status import Gateway
+lazy from kvstore.routes import dry_run
 
 if TYPE_CHECKING:
     from kvstore.client import Item
@@ -198,13 +202,11 @@ class RestGateway(Handlers):
         return json_response(body)
 
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
-        from kvstore.routes.dry_run import describe_issuers, describe_routes
-
         stored, revision, partial, hidden = await self._stored((ROUTES, _ISSUERS), 0, caller)
         if ROUTES in hidden:
             raise _denied("keys under gateway/routes/")
-        routes = await asyncio.to_thread(describe_routes, stored)
-        issuers = await asyncio.to_thread(describe_issuers, stored)
+        routes = await asyncio.to_thread(dry_run.describe_routes, stored)
+        issuers = await asyncio.to_thread(dry_run.describe_issuers, stored)
         return GatewayRoutes(
             revision,
             [_GatewayRoute(**fields) for fields in routes],
@@ -215,9 +217,6 @@ class RestGateway(Handlers):
     async def _explain(
         self, query: GatewayExplainRequest, caller: CallContext
     ) -> GatewayExplanation:
-        from kvstore.routes import dry_run
-        from kvstore.shared.http.tls.server import wall_clock
-
         head = dry_run.build_request_head(query.method, query.url, query.headers)
         read = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
         # Any route may take the request, or add a rule to the one that does.
@@ -299,9 +298,6 @@ class RestGateway(Handlers):
 
     async def _running(self, caller: CallContext) -> list[Any] | None:
         """Return the running gateways' status records, or None if the caller cannot read them."""
-        from kvstore.client.discovery.gateway_status import Gateway
-        from kvstore.client.models import item_of
-
         request = RangeRequest(*below(_MEMBERS), limit=KEYS_MAX)
         try:
             response: RangeResponse = await response_to(self._service.range, request, caller)
@@ -322,8 +318,6 @@ class _DocumentHistory:
 
     async def get(self, key: bytes, *, revision: int) -> Item | None:
         """Return a key's value at a revision (0 for the current one)."""
-        from kvstore.client.models import item_of
-
         request = RangeRequest(key, revision=revision)
         response: RangeResponse = await response_to(self._service.range, request, self._caller)
         return item_of(response.kvs[0]) if response.kvs else None

@@ -67,6 +67,7 @@ from kvstore.types.service_drain import (
     merge_registration,
 )
 from kvstore.types.service_instance import MARK, SELECTORS, normalized
+lazy from kvstore.member.api.rest.prometheus_targets import target_group
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
@@ -571,9 +572,6 @@ def _encode_services(items: list[t.KeyValue]) -> Iterator[bytes]:
 
 
 def _target(item: t.KeyValue, _: str) -> bytes:
-    # Imported lazily, like the registry, so that nodes start without the gateway.
-    from kvstore.member.api.rest.prometheus_targets import target_group
-
     # One invalid target would make Prometheus discard the whole response.
     group = target_group(item)
     return b"" if group is None else _json(TargetGroup(*group))

@@ -29,6 +29,7 @@ from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
 from kvstore.store.auth.identity import SEPARATOR, Identity
 from kvstore.store.auth.service_accounts import subject_principal
 from kvstore.types import SignIn, TrustedIssuer
+lazy from kvstore.shared.issuers import jwks_fetch
 
 log = logging.getLogger("kvstore.auth")
 
@@ -57,9 +58,6 @@ def issuer_of(principal: str) -> str | None:
 
 async def fetch(url: str, **options: Any) -> bytes:
     """Make a request to an issuer. See ``fetch_keys``."""
-    # Imported lazily, because the in-memory server does not need an HTTP client.
-    from kvstore.shared.issuers import jwks_fetch
-
     return await jwks_fetch.fetch_keys(url, **options)
 
 

@@ -73,7 +73,8 @@ class DocumentHandlers:
         return await work(editor)
 
     def _load(self) -> DocumentEditor:
-        from kvstore.member.rpc.documents.editor import DocumentEditor
+        # This runs on the thread, where the import does not stall the event loop.
+        from kvstore.member.rpc.documents.editor import DocumentEditor  # noqa: PLC0415
 
         self._editor = self._editor or DocumentEditor(
             self._access, self._merged, self.workers, self._reports

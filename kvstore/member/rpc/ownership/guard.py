@@ -180,7 +180,7 @@ class OwnershipGuard:
 
         def rejection(limit: TimeLimit) -> KvError | None:
             # On the thread, because the import would stall the event loop.
-            from kvstore.member.rpc.ownership.documents import DocumentCheck
+            from kvstore.member.rpc.ownership.documents import DocumentCheck  # noqa: PLC0415
 
             self._documents = self._documents or DocumentCheck()
             return self._documents.rejection(writer, changes, stored, services, limit.tick)

@@ -22,6 +22,9 @@ from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.value_types import current_type
 from kvstore.util.prefixes import common_folder
+lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
+lazy from kvstore.documents.readability import breakages
+lazy from kvstore.schemas.document import document_shape
 
 _READERS_MAX: Final = 64
 """How many of the most recent readers are searched for the key that a put overrides."""
@@ -184,11 +187,6 @@ class PutCheck:
         *,
         is_typed: bool,
     ) -> list[str]:
-        # Imported lazily for startup time.
-        from kvstore.documents.output import COMMON_FORMATS, FORMATS
-        from kvstore.documents.readability import breakages
-        from kvstore.schemas.document import document_shape
-
         prefix, before, after, hints, key, is_complete = comparison
         if before == after and not is_complete:
             return []

@@ -9,6 +9,7 @@ from kvstore.errors import ConfigError
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.prefixes import ROUTES
+lazy from kvstore.routes.parsing.route_parser import read_route
 
 ROUTES_MAX: Final = 20_000
 
@@ -82,9 +83,6 @@ def _parse(records: list[t.KeyValue], known: _Targets) -> _Targets:
 
 
 def _targets_of(text: bytes) -> frozenset[_Target]:
-    # Most members never need the gateway's parsers, which are slow to import.
-    from kvstore.routes.parsing.route_parser import read_route
-
     try:
         route = read_route("route", text)
     except ConfigError:

@@ -34,6 +34,7 @@ from kvstore.types.health_rule import GATEWAYS
 from kvstore.types.prefixes import ROUTES
 from kvstore.types.service_health import DRAINING, registered_status
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.routes.services.instances import ServiceInstance, read_instance
 
 _STEP: Final = 32
 _MAPPING: Final = re.compile(rb"\A\s*\{|:(\s|\Z)")
@@ -264,9 +265,6 @@ class StatusReader:
 def _is_standby(registration: t.KeyValue, routing: Routing) -> bool:
     if not routing.services:
         return False
-    # A member without routes never imports the gateway.
-    from kvstore.routes.services.instances import ServiceInstance, read_instance
-
     entry = read_instance(registration.key, registration.value)
     return isinstance(entry, ServiceInstance) and routing.avoids(entry.service, entry.version)
 

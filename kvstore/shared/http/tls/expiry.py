@@ -5,13 +5,12 @@ import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from cryptography import x509
 
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.util.revocations import Revocations
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 log = logging.getLogger("kvstore.http.tls")
 
@@ -49,8 +48,6 @@ def authorities_by_flag(settings: TlsSettings) -> dict[str, tuple[str, ...]]:
 
 def revocations_by_issuer(path: str) -> dict[str, Revocations]:
     """Return each issuer's list in a file, or nothing if the file is unreadable."""
-    from cryptography import x509
-
     lists = {}
     with suppress(OSError, ValueError, TypeError), warnings.catch_warnings(action="ignore"):
         for each in revocation_lists_in(Path(path).read_bytes())[-AUTHORITIES_MAX:]:
@@ -63,8 +60,6 @@ def revocations_by_issuer(path: str) -> dict[str, Revocations]:
 
 def is_revoked(der: bytes, lists: Mapping[str, Revocations]) -> bool:
     """Return whether a certificate is in its issuer's list."""
-    from cryptography import x509
-
     with suppress(ValueError, TypeError), warnings.catch_warnings(action="ignore"):
         certificate = x509.load_der_x509_certificate(der)
         revocations = lists.get(certificate.issuer.rfc4514_string())
@@ -74,8 +69,6 @@ def is_revoked(der: bytes, lists: Mapping[str, Revocations]) -> bool:
 
 def revocation_lists_in(data: bytes) -> list[x509.CertificateRevocationList]:
     """Parse all lists in a PEM file, or raise ``ValueError``."""
-    from cryptography import x509
-
     begin = b"-----BEGIN X509 CRL-----"
     return [x509.load_pem_x509_crl(begin + part) for part in data.split(begin)[1:]]
 
@@ -110,9 +103,6 @@ def _expiries(settings: TlsSettings) -> Iterator[tuple[str, str, float]]:
 
 
 def _certificates(path: str) -> list[x509.Certificate]:
-    # The import takes tens of milliseconds, which only members with TLS should pay.
-    from cryptography import x509
-
     # The library warns about empty or overlong names.
     with warnings.catch_warnings(action="ignore"):
         return x509.load_pem_x509_certificates(Path(path).read_bytes())

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+lazy from cryptography import x509
+
 from kvstore.shared.http.addresses import is_https
 from kvstore.shared.http.tls.client_certificates import ClientCertificates
 from kvstore.shared.http.tls.contexts import (
@@ -173,13 +175,7 @@ def _log_certificates(settings: TlsSettings) -> None:
             log.debug("cannot inspect %s: %s", path, error)
 
 
-# cryptography is imported on demand: it takes tens of milliseconds, which only members with TLS
-# should pay.
-
-
 def _log_own(path: str, data: bytes, now: datetime.datetime, *, soon: bool) -> None:
-    from cryptography import x509
-
     certificate = x509.load_pem_x509_certificate(data)
     left = certificate.not_valid_after_utc - now
     level, message = logging.INFO, "is valid until"
@@ -195,8 +191,6 @@ def _log_own(path: str, data: bytes, now: datetime.datetime, *, soon: bool) -> N
 
 
 def _log_authorities(path: str, data: bytes, now: datetime.datetime, *, soon: bool) -> None:
-    from cryptography import x509
-
     ending = [
         each
         for each in x509.load_pem_x509_certificates(data)

@@ -14,13 +14,15 @@ import ipaddress
 import logging
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import hashes, serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+lazy from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kvstore.atomic_file import replace_file
 from kvstore.errors import ConfigError
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 log = logging.getLogger("kvstore.http.tls")
 
@@ -75,8 +77,6 @@ def _keep_private(key: Path) -> None:
 
 
 def _is_valid_for(path: Path, now: datetime.datetime, at_least: datetime.timedelta) -> bool:
-    from cryptography import x509
-
     try:
         kept = x509.load_pem_x509_certificate(path.read_bytes())
     except FileNotFoundError, ValueError:
@@ -86,12 +86,6 @@ def _is_valid_for(path: Path, now: datetime.datetime, at_least: datetime.timedel
 
 def _make(hosts: list[str], years: int, now: datetime.datetime) -> tuple[bytes, bytes]:
     """Generate a key and a certificate in PEM."""
-    # Imported on demand: it takes tens of milliseconds, and most processes never need it.
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
-    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvstore")])
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -119,8 +113,6 @@ def _make(hosts: list[str], years: int, now: datetime.datetime) -> tuple[bytes, 
 
 
 def _alternatives(hosts: list[str]) -> list[x509.GeneralName]:
-    from cryptography import x509
-
     names: list[x509.GeneralName] = []
     for host in hosts:
         try:

@@ -6,6 +6,8 @@ import warnings
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+lazy from cryptography import x509
+
 from kvstore.errors import ConfigError
 
 
@@ -22,8 +24,6 @@ def coverage_of(path: str, data: bytes) -> Coverage:
     Raises:
         ConfigError: The certificate cannot be parsed.
     """
-    from cryptography import x509
-
     try:
         with warnings.catch_warnings(action="ignore"):
             certificate = x509.load_pem_x509_certificate(data)

@@ -4,6 +4,7 @@ import contextlib
 import os
 import stat
 from pathlib import Path
+lazy import pwd
 
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.tools.programs.delivery import trust
@@ -106,8 +107,6 @@ def _this_user() -> User:
 def _user(uid: int) -> User:
     """Look up a user. One without an account, as in a container, has the group of its own ID."""
     if is_posix():
-        import pwd
-
         with contextlib.suppress(KeyError):
             account = pwd.getpwuid(uid)
             return User(uid, frozenset(os.getgrouplist(account.pw_name, account.pw_gid)))
