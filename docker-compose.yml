@@ -130,7 +130,7 @@ x-demo: &demo
 services:
   node1:
     <<: *node
-    image: kvstore:0.14.0 # only here, because parallel builds of one tag can fail
+    image: kvstore:0.15.0 # only here, because parallel builds of one tag can fail
     hostname: node1
     environment:
       <<: *environment

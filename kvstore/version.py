@@ -2,8 +2,8 @@
 
 from typing import Final
 
-KVSTORE_VERSION: Final = "0.14.0"
-PREVIOUS_VERSION: Final = "0.13.0"
+KVSTORE_VERSION: Final = "0.15.0"
+PREVIOUS_VERSION: Final = "0.14.0"
 """The oldest release that can run beside this one."""
 BASELINE_FORMAT: Final = 8
 """The state format that an older cluster raises itself to, without finalizing."""

@@ -22,7 +22,7 @@ jobs:
   diff:
     if: github.event_name == 'pull_request'
     runs-on: self-hosted
-    container: {image: "kvstore:0.14.0", options: --user root}
+    container: {image: "kvstore:0.15.0", options: --user root}
     env:
       KVSTORE_USER: ${{ secrets.KVSTORE_READER }}
     steps:
@@ -33,7 +33,7 @@ jobs:
   rollout:
     if: github.event_name == 'push'
     runs-on: self-hosted
-    container: {image: "kvstore:0.14.0", options: --user root}
+    container: {image: "kvstore:0.15.0", options: --user root}
     concurrency: config
     env:
       KVSTORE_USER: ${{ secrets.KVSTORE_WRITER }}

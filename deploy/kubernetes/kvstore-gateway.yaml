@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 9e48ccfcc6128dc8
+# Rendered by `make manifests` from deploy/helm, caa100865eab643e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -83,7 +83,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -97,7 +97,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 ---
 # Source: kvstore/templates/state.yaml
@@ -112,7 +112,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 data:
   voters: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
@@ -127,7 +127,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -147,7 +147,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: ["kvstore-state"], verbs: [patch]}
@@ -161,7 +161,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kvstore-formation"}
 subjects:
@@ -177,7 +177,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
 spec:
@@ -200,7 +200,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -223,7 +223,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -255,7 +255,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 2
@@ -272,7 +272,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.14.0"
+        app.kubernetes.io/version: "0.15.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: gateway
     spec:
@@ -305,7 +305,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -383,7 +383,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -406,7 +406,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.14.0"
+        app.kubernetes.io/version: "0.15.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -441,7 +441,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -623,12 +623,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-55ef2231"
+  name: "kvstore-backup-volume-92bd3be8"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: backup-volume
 spec:
@@ -639,7 +639,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -652,7 +652,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup-volume
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -681,12 +681,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-gateway-user-75be2b2f"
+  name: "kvstore-gateway-user-5c2cba5f"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway-user
 spec:
@@ -698,7 +698,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -711,7 +711,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: gateway-user
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -781,12 +781,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-116f0fa4"
+  name: "kvstore-formation-9e34ee68"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: formation
 spec:
@@ -798,7 +798,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
@@ -811,7 +811,7 @@ spec:
       serviceAccountName: kvstore-formation
       containers:
         - name: formation
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -895,7 +895,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -913,7 +913,7 @@ spec:
             app.kubernetes.io/instance: kvstore
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: kvstore
-            app.kubernetes.io/version: 0.14.0
+            app.kubernetes.io/version: 0.15.0
         spec:
           restartPolicy: OnFailure
           serviceAccountName: "kvstore"
@@ -926,7 +926,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.14.0"
+              image: "kvstore:0.15.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
@@ -983,7 +983,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: "kvstore-tls"
@@ -1014,7 +1014,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -1041,7 +1041,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -1074,7 +1074,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -1088,7 +1088,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -1101,7 +1101,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: users
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 1461d0fd5cdcf073
+# Rendered by `make manifests` from deploy/helm, ee2fbd6fdc4ea730
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 ---
 # Source: kvstore/templates/state.yaml
@@ -92,7 +92,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 data:
   voters: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
@@ -107,7 +107,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -127,7 +127,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: ["kvstore-state"], verbs: [patch]}
@@ -141,7 +141,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kvstore-formation"}
 subjects:
@@ -157,7 +157,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -180,7 +180,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -212,7 +212,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -235,7 +235,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.14.0"
+        app.kubernetes.io/version: "0.15.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -270,7 +270,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -452,12 +452,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-55ef2231"
+  name: "kvstore-backup-volume-92bd3be8"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: backup-volume
 spec:
@@ -468,7 +468,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -481,7 +481,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup-volume
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -509,12 +509,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-116f0fa4"
+  name: "kvstore-formation-9e34ee68"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: formation
 spec:
@@ -526,7 +526,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
@@ -539,7 +539,7 @@ spec:
       serviceAccountName: kvstore-formation
       containers:
         - name: formation
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -623,7 +623,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -641,7 +641,7 @@ spec:
             app.kubernetes.io/instance: kvstore
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: kvstore
-            app.kubernetes.io/version: 0.14.0
+            app.kubernetes.io/version: 0.15.0
         spec:
           restartPolicy: OnFailure
           serviceAccountName: "kvstore"
@@ -654,7 +654,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.14.0"
+              image: "kvstore:0.15.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
@@ -711,7 +711,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: "kvstore-tls"
@@ -742,7 +742,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -770,7 +770,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -784,7 +784,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -797,7 +797,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: users
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, b2a8edd010c6940e
+# Rendered by `make manifests` from deploy/helm, df2fe155d87321bc
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -43,7 +43,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -63,7 +63,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 automountServiceAccountToken: false
 
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 ---
 # Source: kvstore/templates/state.yaml
@@ -92,7 +92,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 data:
   voters: "kvstore-0=http://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=http://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=http://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
@@ -107,7 +107,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     # Backups outlive the release.
@@ -127,7 +127,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: ["kvstore-state"], verbs: [patch]}
@@ -141,7 +141,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "kvstore-formation"}
 subjects:
@@ -157,7 +157,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   type: ClusterIP
@@ -180,7 +180,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: members
 spec:
@@ -212,7 +212,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   # The next upgrade is checked against these.
   annotations:
@@ -235,7 +235,7 @@ spec:
       labels:
         app.kubernetes.io/name: "kvstore"
         app.kubernetes.io/instance: "kvstore"
-        app.kubernetes.io/version: "0.14.0"
+        app.kubernetes.io/version: "0.15.0"
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: member
     spec:
@@ -270,7 +270,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: kvstore
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -421,12 +421,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-backup-volume-55ef2231"
+  name: "kvstore-backup-volume-92bd3be8"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: backup-volume
 spec:
@@ -437,7 +437,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -450,7 +450,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: backup-volume
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -478,12 +478,12 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-formation-116f0fa4"
+  name: "kvstore-formation-9e34ee68"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: formation
 spec:
@@ -495,7 +495,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       automountServiceAccountToken: true
       enableServiceLinks: false
@@ -508,7 +508,7 @@ spec:
       serviceAccountName: kvstore-formation
       containers:
         - name: formation
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true
@@ -592,7 +592,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   schedule: "0 * * * *"
@@ -610,7 +610,7 @@ spec:
             app.kubernetes.io/instance: kvstore
             app.kubernetes.io/managed-by: Helm
             app.kubernetes.io/name: kvstore
-            app.kubernetes.io/version: 0.14.0
+            app.kubernetes.io/version: 0.15.0
         spec:
           restartPolicy: OnFailure
           serviceAccountName: "kvstore"
@@ -623,7 +623,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "kvstore:0.14.0"
+              image: "kvstore:0.15.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 runAsNonRoot: true
@@ -670,7 +670,7 @@ metadata:
   labels:
     app.kubernetes.io/name: "kvstore"
     app.kubernetes.io/instance: "kvstore"
-    app.kubernetes.io/version: "0.14.0"
+    app.kubernetes.io/version: "0.15.0"
     app.kubernetes.io/managed-by: Helm
   annotations:
     helm.sh/hook: post-install,post-upgrade
@@ -684,7 +684,7 @@ spec:
         app.kubernetes.io/instance: kvstore
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvstore
-        app.kubernetes.io/version: 0.14.0
+        app.kubernetes.io/version: 0.15.0
     spec:
       restartPolicy: OnFailure
       serviceAccountName: "kvstore"
@@ -697,7 +697,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: users
-          image: "kvstore:0.14.0"
+          image: "kvstore:0.15.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             runAsNonRoot: true

@@ -8,7 +8,7 @@ services:
     # Any image with both your program and kvstore.
     build:
       dockerfile_inline: |
-        FROM kvstore:0.14.0
+        FROM kvstore:0.15.0
         USER root
         RUN apt-get update && apt-get install -y --no-install-recommends busybox \
             && mkdir /www && echo hello > /www/index.html

@@ -27,7 +27,7 @@ spec:
       initContainers:
         # A native sidecar, so that the configuration URL works before `web` starts.
         - name: agent
-          image: kvstore:0.14.0
+          image: kvstore:0.15.0
           restartPolicy: Always
           command: [kvstore, agent]
           # Every container of the pod gets this token's permissions through the agent.
@@ -76,7 +76,7 @@ spec:
                 command: [sleep, "10"]
         # Not an init container with `restartPolicy: Always`, which would get SIGTERM after `web`.
         - name: register
-          image: kvstore:0.14.0
+          image: kvstore:0.15.0
           command: [kvstore, service, register]
           # The brackets are for an IPv6 address; kvstore removes them from an IPv4 one.
           args: [--name=web, "--address=[$(POD_IP)]:8080", --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered]

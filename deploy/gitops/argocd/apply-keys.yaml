@@ -17,7 +17,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: rollout
-          image: kvstore:0.14.0
+          image: kvstore:0.15.0
           command: [kvstore, rollout, --prune, --keys-only, --message=argocd-sync, /keys/config.yaml]
           env:
             - name: KVSTORE_ENDPOINTS

@@ -41,7 +41,7 @@ template where possible, because earlier versions of the chart wrote no annotati
 
 {{/* The oldest release that can run beside this one. */}}
 {{- define "kvstore.previousVersion" -}}
-0.13.0
+0.14.0
 {{- end -}}
 
 {{/* kvstore.describe of the running StatefulSet; {} if there is none, or if it cannot be looked up. */}}

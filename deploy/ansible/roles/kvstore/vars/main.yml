@@ -12,7 +12,7 @@ kvstore_inventory: >-
 kvstore_is_limited: "{{ kvstore_inventory | difference(ansible_play_hosts_all) | length > 0 }}"
 
 # The oldest release that can run beside this one.
-kvstore_previous_version: 0.13.0
+kvstore_previous_version: 0.14.0
 kvstore_version: "{{ kvstore_release.split('-')[0] }}"
 kvstore_is_beyond_previous: "{{ kvstore_version is version(kvstore_previous_version, '>') }}"
 
