@@ -319,7 +319,7 @@ def test_run_starts_from_its_cache(start: Start) -> None:
     command.wait_output("started with 8080 01234 5")
 
 
-@pytest.mark.parametrize("release", ["0.13.0"])
+@pytest.mark.parametrize("release", ["0.13.0", "0.14.0"])
 @pytest.mark.usefixtures("record", "archived_ports")
 def test_run_recognizes_the_files_that_it_delivered(
     start: Start, stack: ExitStack, tmp_path: Path
