@@ -10,7 +10,7 @@ from kvstore import types as t
 from kvstore.changes.plan import Plan
 from kvstore.cli.common.commit import ADD_ROLLOUT, Committer
 from kvstore.cli.common.global_options import current_options
-from kvstore.cli.keys.plan_output import show_json, show_outcome, show_plan
+from kvstore.cli.common.plan_output import show_json, show_outcome, show_plan
 from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import wants_rollout
 from kvstore.client import Client

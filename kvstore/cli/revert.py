@@ -18,9 +18,9 @@ from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.plan_output import show_json, show_outcome, show_plan
 from kvstore.cli.common.time_options import PointType
 from kvstore.cli.gitops.common import keys_only_option
-from kvstore.cli.keys.plan_output import show_json, show_outcome, show_plan
 from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client

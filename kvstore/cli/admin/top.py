@@ -21,7 +21,7 @@ from kvstore.cli.common.global_options import (
 )
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.cli.common.param_types import cluster_option, target_client
-from kvstore.cli.keys.lock import terminable
+from kvstore.cli.common.termination import terminable
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import Code
 from kvstore.health.models import ClusterHealth, MemberHealth

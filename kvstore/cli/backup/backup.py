@@ -21,7 +21,7 @@ from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import FORMS, ClientCommand, DurationType, client_command
 from kvstore.cli.common.output import counted
-from kvstore.cli.keys.lock import terminable
+from kvstore.cli.common.termination import terminable
 from kvstore.client import Client
 from kvstore.errors import KvstoreError
 from kvstore.member.backup.create import (

@@ -25,6 +25,8 @@ from kvstore.cli.common.global_options import (
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import reveal_option
+from kvstore.cli.common.plan_output import show_json, show_outcome, show_plan
+from kvstore.cli.common.termination import terminable
 from kvstore.cli.gitops.common import (
     change_settings,
     force_option,
@@ -37,8 +39,6 @@ from kvstore.cli.gitops.common import (
     show_notices,
     source_options,
 )
-from kvstore.cli.keys.lock import terminable
-from kvstore.cli.keys.plan_output import show_json, show_outcome, show_plan
 from kvstore.client import Client, Store, attributed
 from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.planning.source import DIRTY

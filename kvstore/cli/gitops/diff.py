@@ -13,6 +13,7 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.plan_output import show_json, show_plan
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.cli.gitops.common import (
     change_settings,
@@ -22,7 +23,6 @@ from kvstore.cli.gitops.common import (
     read_source,
     source_options,
 )
-from kvstore.cli.keys.plan_output import show_json, show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, changes_of

@@ -13,12 +13,12 @@ from kvstore.cli.common.changing import (
     make_change,
     unmask_option,
 )
+from kvstore.cli.common.diff import is_text
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import Saved, save
-from kvstore.cli.keys.diff import is_text
 from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,

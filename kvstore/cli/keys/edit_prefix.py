@@ -13,6 +13,7 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.tags import state_tag
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import current_options
+from kvstore.cli.common.plan_output import show_plan
 from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
@@ -22,7 +23,6 @@ from kvstore.cli.keys.edit_session import (
     report_unchanged,
 )
 from kvstore.cli.keys.editor import Draft
-from kvstore.cli.keys.plan_output import show_plan
 from kvstore.client import Client, Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.keys import completed_prefix

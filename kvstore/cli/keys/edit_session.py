@@ -7,8 +7,8 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.diff import difference, shortened
 from kvstore.cli.common.escaping import write_lines
-from kvstore.cli.keys.diff import difference, shortened
 from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.merge import YOURS, is_marked, merge
 from kvstore.client import attributed

@@ -13,6 +13,7 @@ from kvstore import types as t
 from kvstore.changes.policies import Policies
 from kvstore.cli.common.changing import make_change
 from kvstore.cli.common.consequences import warn_about_rollouts
+from kvstore.cli.common.diff import difference
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -20,7 +21,6 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import parse_time
-from kvstore.cli.keys.diff import difference
 from kvstore.cli.keys.hints import likely_command
 from kvstore.cli.keys.recent_changes import EARLIEST, show_recent_changes
 from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, by, details, local_time

@@ -1,7 +1,6 @@
 """``kvstore lock`` and ``kvstore elect``."""
 
 import os
-import signal
 import sys
 import threading
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ import click
 from kvstore.cli.common.global_options import FORMS, ClientCommand, TtlType, client_command
 from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.termination import terminable
 from kvstore.client import Client, Store, WatchCanceledError, prefix_end
 from kvstore.tools.common.following import StatusReporter, client_log_on_stderr
 from kvstore.tools.common.retry import print_status
@@ -179,13 +179,3 @@ def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event) -> int
             child.stop()
             raise click.ClickException(f"{EXPIRED} The command was terminated.")
         return child.exit_code
-
-
-@contextmanager
-def terminable() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that the lock is released."""
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, before)

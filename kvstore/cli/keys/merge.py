@@ -7,7 +7,7 @@ conflict markers.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kvstore.cli.keys.diff import Edit, edits
+from kvstore.cli.common.diff import Edit, edits
 
 YOURS: Final = b"<<<<<<< yours"
 BETWEEN: Final = b"======="

@@ -14,7 +14,7 @@ from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import FORMS, ClientCommand, connect, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
-from kvstore.cli.keys.lock import terminable
+from kvstore.cli.common.termination import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client
 from kvstore.client.lowlevel import run

@@ -13,7 +13,7 @@ from kvstore.cli.common.global_options import FORMS, ClientCommand, client_comma
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.keys.lock import terminable
+from kvstore.cli.common.termination import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client, WatchCanceledError, prefix_end
 from kvstore.client.lowlevel import run

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import click
 
 import kvstore.types as t
+from kvstore.cli.common.diff import difference
 from kvstore.cli.common.escaping import write_lines
-from kvstore.cli.keys.diff import difference
 from kvstore.documents.hints import Hint
 from kvstore.documents.type_markers import recorded_type, subject_of
 from kvstore.util.quoting import escape_bytes, escape_text

@@ -21,6 +21,8 @@ from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import note_skipped
+from kvstore.cli.common.plan_output import show_plan
+from kvstore.cli.common.termination import terminable
 from kvstore.cli.gitops.common import (
     change_settings,
     force_option,
@@ -31,8 +33,6 @@ from kvstore.cli.gitops.common import (
     show_notices,
     source_options,
 )
-from kvstore.cli.keys.lock import terminable
-from kvstore.cli.keys.plan_output import show_plan
 from kvstore.cli.rollout.approve import confirm_review, show_review
 from kvstore.cli.rollout.options import check_option, detach_option, rollout_options
 from kvstore.cli.rollout.output import (

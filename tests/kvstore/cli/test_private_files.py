@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.keys.diff import difference
+from kvstore.cli.common.diff import difference
 from kvstore.types import policy_rules
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import write

@@ -16,7 +16,7 @@ const letters = new TextDecoder("latin1");
 export const anyPrivateKey = (...values) => values.some((value) => value && PRIVATE_KEY.test(letters.decode(value)));
 
 /**
- * Return both sides of a change with only their private keys masked, as kvstore/cli/keys/diff.py does.
+ * Return both sides of a change with only their private keys masked, as kvstore/cli/common/diff.py does.
  * Return null if the whole values must be masked.
  * @param {Uint8Array|null} before
  * @param {Uint8Array|null} after

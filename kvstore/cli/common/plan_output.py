@@ -7,10 +7,10 @@ from typing import Any, Final
 import click
 
 from kvstore.changes.plan import Plan
+from kvstore.cli.common.diff import difference, shortened
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
-from kvstore.cli.keys.diff import difference, shortened
 from kvstore.documents.layers import is_unquoted
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.types import MASK, is_secret_value
