@@ -17,7 +17,7 @@ SECTIONS: Final = {
         "cluster": Entry("serve.cluster:cluster", "Run a local cluster for development."),
     },
     "Keys": {
-        "put": Entry("rollout.single_key:put", "Store VALUE under KEY."),
+        "put": Entry("keys.kv:put", "Store VALUE under KEY."),
         "get": Entry("keys.get:get", "Read KEY, or the keys from KEY up to RANGE_END."),
         "del": Entry("keys.kv:delete", "Delete KEY, or the keys from KEY up to RANGE_END."),
         "cp": Entry("keys.copy:cp", "Copy a key, or the keys under a prefix."),
@@ -26,9 +26,7 @@ SECTIONS: Final = {
         "watch": Entry("keys.watch:watch", "Watch KEY, or the keys from KEY up to RANGE_END."),
         "tree": Entry("keys.tree:tree", "Print the keys under PREFIX as a tree."),
         "search": Entry("keys.search:search", "Search keys and values for TEXT."),
-        "edit": Entry(
-            "rollout.edit:edit", "Edit the value of KEY, or a whole prefix, in an editor."
-        ),
+        "edit": Entry("keys.edit:edit", "Edit the value of KEY, or a whole prefix, in an editor."),
         "history": Entry(
             "keys.history:history", "Show the earlier versions of KEY, and who changed it and why."
         ),

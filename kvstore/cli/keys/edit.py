@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -28,11 +28,14 @@ from kvstore.cli.keys.edit_session import (
     report_unchanged,
 )
 from kvstore.cli.keys.editor import Draft
+from kvstore.cli.rollout.options import optional_rollout
 from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.types import BatchRequest, KeyHint
 lazy from kvstore.cli.keys.edit_prefix import PrefixEditing
+lazy from kvstore.cli.rollout.command import roll_out
+lazy from kvstore.cli.rollout.single_key import roll_out_key
 
 _HEX_LINE_BYTES: Final = 16
 
@@ -44,10 +47,9 @@ _HEX_LINE_BYTES: Final = 16
 @unmask_option
 @message_option
 @reveal_option
+@optional_rollout
 @client_command
-def edit(
-    client: Client, key: str, *, prefix: bool, force: bool, unmask: bool, reveal: bool
-) -> None:
+def edit(client: Client, **options: Any) -> None:
     """Edit the value of KEY, or a whole prefix, in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
@@ -59,16 +61,17 @@ def edit(
     have their YAML types, secrets are masked, and all changes are saved in one revision. A file
     that is stored whole opens as it is. With --hex, edit a key's bytes in hexadecimal.
     """
-    store = Store(client.transport)
-    if prefix or is_document(store, encoded(key)):
-        PrefixEditing(client, encoded(key), reveal=reveal, force=force, unmask=unmask).run()
-        return
-    Editing(
-        store, encoded(key), as_hex=current_options().hex, reveal=reveal, force=force, unmask=unmask
-    ).run()
+    store, key = Store(client.transport), encoded(options["key"])
+    flags = {name: options[name] for name in ("reveal", "force", "unmask")}
+    if options["prefix"] or _is_document(store, key):
+        start_plan = partial(roll_out, client, options=options) if options["rollout"] else None
+        PrefixEditing(client, key, **flags, roll_out=start_plan).run()
+    else:
+        start_key = partial(roll_out_key, client, options, key) if options["rollout"] else None
+        Editing(store, key, as_hex=current_options().hex, **flags, roll_out=start_key).run()
 
 
-def is_document(store: Store, key: bytes) -> bool:
+def _is_document(store: Store, key: bytes) -> bool:
     """Check whether a name means the keys under it, rather than a file that is stored whole."""
     return key.endswith(b"/") and not _value(store.get(key))
 

@@ -33,12 +33,15 @@ from kvstore.cli.common.param_types import LEASE_ID, encoded, range_options
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
 from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
+from kvstore.cli.rollout.options import optional_rollout
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.client.neighbors import SAMPLE_KEYS
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.cli.rollout.single_key import roll_out_key
+lazy from kvstore.client import Store
 lazy from kvstore.tools.expiring_put import put_with_ttl
 
 
@@ -58,6 +61,7 @@ lazy from kvstore.tools.expiring_put import put_with_ttl
 @force_option
 @unmask_option
 @message_option
+@optional_rollout
 @client_command
 def put(client: Client, **options: Any) -> None:
     """Store VALUE under KEY.
@@ -65,9 +69,12 @@ def put(client: Client, **options: Any) -> None:
     Without VALUE, or with -, the value is read from standard input. Put -- before a VALUE that
     starts with a dash.
     """
+    if options["rollout"]:
+        _roll_out_put(client, options)
+        return
     if options["ttl"] and (options["lease"] or options["ignore_lease"]):
         raise click.UsageError("--ttl creates a lease: omit --lease and --ignore-lease")
-    content = None if options["ignore_value"] else read_value(options["value"])
+    content = None if options["ignore_value"] else _read_value(options["value"])
     value = options["value"] or ""
     is_file = value.startswith("@") and is_interactive() and os.path.isfile(value[1:])
     if is_file and not options["force"]:
@@ -78,7 +85,7 @@ def put(client: Client, **options: Any) -> None:
         )
     request = put_request(options, content)
     if options["secret"]:
-        make_secret(client, request.key, force=options["force"])
+        _make_secret(client, request.key, force=options["force"])
 
     def write(request: t.PutRequest) -> t.PutResponse:
         batch = t.BatchRequest(success=[t.RequestOp(request_put=request)])
@@ -96,7 +103,20 @@ def put(client: Client, **options: Any) -> None:
         explain_leading_slash(client, request.key)
 
 
-def make_secret(client: Client, key: bytes, *, force: bool) -> None:
+def _roll_out_put(client: Client, options: Mapping[str, Any]) -> None:
+    if options["ttl"]:
+        raise click.UsageError("a rollout cannot write a key that expires: omit --ttl")
+    if options["lease"] or options["ignore_value"] or options["prev_kv"]:
+        raise click.UsageError("a rollout cannot be used with --lease, --ignore-value or --prev-kv")
+    key, value = encoded(options["key"]), _read_value(options["value"])
+    if options["secret"] and options["dry_run"]:
+        raise click.UsageError("a dry run sets no policy: omit --secret")
+    if options["secret"]:
+        _make_secret(client, key, force=options["force"])
+    roll_out_key(client, options, key, Store(client.transport).get(key), value)
+
+
+def _make_secret(client: Client, key: bytes, *, force: bool) -> None:
     """Give a key a secret policy, unless one masks it already.
 
     Raises:
@@ -129,7 +149,7 @@ def make_secret(client: Client, key: bytes, *, force: bool) -> None:
     write_lines(*(f"warning: {escape_text(each)}" for each in warnings), stream=sys.stderr)
 
 
-def read_value(argument: str | None) -> bytes:
+def _read_value(argument: str | None) -> bytes:
     """Return the VALUE argument, or else standard input.
 
     Raises:

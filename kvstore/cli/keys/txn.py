@@ -35,6 +35,7 @@ from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
+from kvstore.cli.rollout.options import ROLLOUT_OPTIONS
 from kvstore.client import Client
 from kvstore.util.text_encoding import decode_text
 
@@ -56,7 +57,12 @@ _TARGETS: Final = {
     "value": (t.CompareTarget.VALUE, "value"),
     "lease": (t.CompareTarget.LEASE, "lease"),
 }
-_COMMANDS: Final = {"get": get, "put": kv.put, "del": kv.delete}
+_PARAMETERS: Final = {
+    "get": get.params,
+    # A request in a transaction cannot start a rollout.
+    "put": [each for each in kv.put.params if each.name not in (*ROLLOUT_OPTIONS, "dry_run")],
+    "del": kv.delete.params,
+}
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+")
 _LEASE: Final = re.compile(r"[+-]?[0-9a-fA-F]+")
 _INT64_MAX: Final = 2**63 - 1
@@ -205,11 +211,11 @@ def request_of(line: str) -> t.RequestOp:
         click.UsageError: The line is invalid.
     """
     name, *arguments = (word.decode("utf-8", "surrogateescape") for word in words(line) or [b""])
-    command = _COMMANDS.get(name)
-    if command is None:
+    parameters = _PARAMETERS.get(name)
+    if parameters is None:
         raise click.UsageError(f"{name!r} is not get, put or del: {line}")
     try:
-        options = FlagsCommand(name, params=command.params).make_context(name, arguments).params
+        options = FlagsCommand(name, params=parameters).make_context(name, arguments).params
         if options.get("message"):
             raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
         for flag in filter(options.get, ("force", "unmask")):

@@ -1,6 +1,8 @@
 """The options of the commands that start a rollout."""
 
-from typing import Final
+import functools
+from collections.abc import Callable
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -86,3 +88,30 @@ def wants_rollout() -> bool:
     if is_wanted and current_options().write_out == "json":
         raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
     return is_wanted
+
+
+def optional_rollout[T](function: Callable[..., T]) -> Callable[..., T]:
+    """Add ``--rollout``, its options and ``--dry-run`` to a command that otherwise writes directly.
+
+    The command's ``rollout`` option is also true if another option implies it.
+    """
+
+    @functools.wraps(function)
+    def command(**options: Any) -> T:
+        options["rollout"] = wants_rollout()
+        if options["dry_run"] and not options["rollout"]:
+            raise click.UsageError("--dry-run requires --rollout")
+        return function(**options)
+
+    add_options = option_group(
+        click.option(
+            "--rollout",
+            is_flag=True,
+            help="Roll the value out in steps, as 'kvstore rollout'. The options below imply it.",
+        ),
+        rollout_options,
+        click.option(
+            "--dry-run", is_flag=True, help="With --rollout, only make its initial checks."
+        ),
+    )
+    return add_options(command)

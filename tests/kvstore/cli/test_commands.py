@@ -425,6 +425,8 @@ def test_serve_rejects_an_incomplete_key_pair_and_an_unknown_flag(run):
         (["--help"], ["msgspec", "kvstore.client", "subprocess"]),
         (["get", "--help"], ["kvstore.client.store", "kvstore.client.watch.watcher", "subprocess"]),
         (["get", "--help"], ["ssl", "logging", "concurrent.futures"]),
+        (["put", "--help"], ["kvstore.cli.rollout.command", "kvstore.cli.keys.editor", "yaml"]),
+        (["edit", "--help"], ["kvstore.cli.rollout.command", "kvstore.cli.keys.edit_prefix"]),
     ],
 )
 def test_short_commands_import_only_what_they_use(arguments, unused):

@@ -1,4 +1,4 @@
-"""Tests for line diffs and three-way merges of values."""
+"""Tests for line diffs of values."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,6 @@ from hypothesis import strategies as st
 from kvstore.cli.common.diff import COMPARED_LINES_MAX, difference, edits
 
 LINES = st.lists(st.sampled_from([b"a", b"b", b"c", b""]), min_size=1, max_size=12)
-VALUES = LINES.map(b"\n".join)
 
 
 def edited(before, changes):

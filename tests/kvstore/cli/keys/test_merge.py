@@ -1,4 +1,4 @@
-"""Tests for line diffs and three-way merges of values."""
+"""Tests for three-way merges of values."""
 
 import pytest
 from hypothesis import given

@@ -145,6 +145,7 @@ def test_error_quotes_an_invalid_comparison(line):
     "line",
     [
         *("", "txn", "put k", "get", 'put "k', "del k l --prefix", "get k --nonsense"),
+        *("put k v --rollout", "put k v --bake 1s", "put k v --dry-run"),
         *("put k two words", "put k 'it's'", 'put k "a"b'),
     ],
 )
