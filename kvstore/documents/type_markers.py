@@ -16,6 +16,7 @@ from typing import Final
 
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.marker_format import DOTTED, FOLDER, TypeMarker, marker_of, markers_of
+from kvstore.types.prefixes import GATEWAY, SERVICES
 
 RETYPED_MAX: Final = 256
 """How many unchanged keys can get their first type in the transaction of a change."""
@@ -25,7 +26,7 @@ SEARCH_TEXT: Final = FOLDER.decode()
 may_have_marker: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
 """Matches the values that a marker makes more than a string."""
 
-_DOCUMENTS: Final = (b"gateway/", b"services/")
+_DOCUMENTS: Final = (GATEWAY, SERVICES)
 """Gateways would read the marker of a document's text as another, invalid document."""
 _LEVELS_MAX: Final = 16
 """How deep to look for the prefix of a properties file."""

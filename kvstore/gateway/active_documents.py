@@ -17,7 +17,8 @@ from kvstore.client.lowlevel import jittered
 from kvstore.routes.parsing.document_types import READERS, name_of, validation_error
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import keeps_last_valid, search_history
-from kvstore.routes.parsing.route_parser import ROUTES, changed_routes
+from kvstore.routes.parsing.route_parser import changed_routes
+from kvstore.types.prefixes import ROUTES, ROUTES_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client import Item
@@ -165,8 +166,8 @@ class ActiveDocuments:
             log.warning("%s", problem)
         table = self._proxy.table.with_routes(routes) if routes else self._proxy.table
         for key, value in changes.items():
-            name = key.decode(errors="replace").removeprefix(ROUTES)
-            if value is not None and key.startswith(ROUTES.encode()) and name not in routes:
+            name = key.decode(errors="replace").removeprefix(ROUTES_TEXT)
+            if value is not None and key.startswith(ROUTES) and name not in routes:
                 rejected.add(key)
                 if name not in table.routes.by_name:
                     table = table.with_invalid(name, scan_route(value))

@@ -15,13 +15,14 @@ import msgspec
 from kvstore.errors import ConfigError
 from kvstore.routes.callers.auth_service import AuthService, InvalidAuthService, scan_auth_services
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh, PendingAuth
-from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.consumer import Consumer, ConsumerDocument, read_consumer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import Fetch, IssuerKeys
+from kvstore.types.prefixes import CONSUMERS, CONSUMERS_TEXT, ISSUERS, ISSUERS_TEXT
 from kvstore.util.password_gate import WINDOW_SECONDS, PasswordGate
 from kvstore.waiting import wait_done
 
@@ -88,12 +89,12 @@ class ConsumerRegistry:
             changes: Values by key, or None for a deleted key. Keys outside ``gateway/consumers/``
                 and ``gateway/issuers/`` are ignored.
         """
-        consumers = [key for key in changes if key.startswith(CONSUMERS.encode())]
-        issuers = [key for key in changes if key.startswith(ISSUERS.encode())]
+        consumers = [key for key in changes if key.startswith(CONSUMERS)]
+        issuers = [key for key in changes if key.startswith(ISSUERS)]
         for key in consumers:
-            self._apply_one(self._documents, read_consumer, CONSUMERS, key, changes[key])
+            self._apply_one(self._documents, read_consumer, CONSUMERS_TEXT, key, changes[key])
         for key in issuers:
-            self._apply_one(self._issuers, read_issuer, ISSUERS, key, changes[key])
+            self._apply_one(self._issuers, read_issuer, ISSUERS_TEXT, key, changes[key])
             issuer = self._issuers.get(key)
             if isinstance(issuer, Issuer) and issuer.keys_problem:
                 log.warning(
@@ -103,7 +104,7 @@ class ConsumerRegistry:
                 log.warning("issuer %s: %s", issuer.name, issuer.void_reason)
         if issuers:
             self.invalid_auth_services = scan_auth_services(
-                value for key, value in self._invalid.items() if key.startswith(ISSUERS.encode())
+                value for key, value in self._invalid.items() if key.startswith(ISSUERS)
             )
         if not consumers and not issuers:
             return

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kvstore.client import KvError
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways
+from kvstore.client.discovery.gateway_status import Gateway, gateways
 from kvstore.client.lowlevel import jittered
 from kvstore.client.recipes.ephemeral_key import AsyncEphemeralKey
+from kvstore.types.prefixes import GATEWAYS_TEXT
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
@@ -54,7 +55,7 @@ class WorkerRegistration:
         on_gateways: Callable[[int], None],
     ) -> None:
         self._db = db
-        self._key = GATEWAYS + name
+        self._key = GATEWAYS_TEXT + name
         self._describe = describe
         self._on_gateways = on_gateways
         self.changed = asyncio.Event()

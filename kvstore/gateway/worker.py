@@ -41,13 +41,9 @@ from kvstore.gateway.telemetry.metrics import HTTP2, STREAM_KINDS, Counts
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
-from kvstore.routes.callers.consumer import CONSUMERS
-from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.headers.client_ip import Networks
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.services.instances import (
-    SERVICES,
     InvalidInstance,
     ServiceInstance,
     instance_id,
@@ -66,6 +62,12 @@ from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
+from kvstore.types.prefixes import (
+    CONSUMERS_TEXT,
+    ISSUERS_TEXT,
+    ROUTES_TEXT,
+    SERVICES_TEXT,
+)
 from kvstore.version import KVSTORE_VERSION
 
 if TYPE_CHECKING:
@@ -74,7 +76,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("kvstore.gateway")
 
-DOCUMENTS: Final = (ROUTES, CONSUMERS, ISSUERS)
+DOCUMENTS: Final = (ROUTES_TEXT, CONSUMERS_TEXT, ISSUERS_TEXT)
 """Followed separately, because ``gateway/`` also holds the frequently updated worker records."""
 REPORTED_MAX: Final = 50
 """The limit on faults and fallbacks in a worker's status record."""
@@ -196,7 +198,7 @@ class Worker:
             self._on_documents,
         )
         self._caches = [
-            PrefixCache(db, SERVICES.decode(), self._on_services),
+            PrefixCache(db, SERVICES_TEXT, self._on_services),
             *(
                 PrefixCache(db, prefix, documents.apply, documents.fallbacks)
                 for prefix in DOCUMENTS
@@ -253,7 +255,7 @@ class Worker:
             requests={key.decode(errors="replace"): count for key, count in sorted(in_flight)},
             aside=ejected[:REPORTED_INSTANCES_MAX],
             starting=sorted(
-                f"{SERVICES.decode()}{each.service}/{each.name}"
+                f"{SERVICES_TEXT}{each.service}/{each.name}"
                 for each in starting[:REPORTED_INSTANCES_MAX]
             ),
             is_truncated=max(len(ejected), len(starting)) > REPORTED_INSTANCES_MAX,
@@ -263,8 +265,7 @@ class Worker:
             dns_ttl=self._settings.dns.ttl if self._settings.dns else 0,
             rates=self._rates.measure(self._records.counts.by_success, now),
             unhealthy=sorted(
-                f"{SERVICES.decode()}{service}/{name}"
-                for service, name, _ in balancer.health.unhealthy
+                f"{SERVICES_TEXT}{service}/{name}" for service, name, _ in balancer.health.unhealthy
             )[:REPORTED_INSTANCES_MAX],
             errors=self._dispatcher.errors.measure(now),
             counts_errors=True,

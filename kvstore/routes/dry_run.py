@@ -15,19 +15,19 @@ from kvstore.client.discovery.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.authenticator import Authenticator, KeyRefresh
-from kvstore.routes.callers.consumer import CONSUMERS, Consumer, read_consumer
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.consumer import Consumer, read_consumer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
-from kvstore.routes.parsing.route_parser import ROUTES, changed_routes, read_route
+from kvstore.routes.parsing.route_parser import changed_routes, read_route
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.routes.reach.conflicts import route_conflicts
 from kvstore.routes.reach.inheritance import inherited_rules
-from kvstore.routes.services.instances import SERVICES, read_instance
+from kvstore.routes.services.instances import read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts
 from kvstore.routes.table.matchers import shown
 from kvstore.routes.table.routes import GatewayRoute
@@ -36,6 +36,15 @@ from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import read_request
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
+from kvstore.types.prefixes import (
+    CONSUMERS,
+    CONSUMERS_TEXT,
+    ISSUERS,
+    ISSUERS_TEXT,
+    ROUTES,
+    ROUTES_TEXT,
+    SERVICES,
+)
 
 if TYPE_CHECKING:
     from kvstore.routes.parsing.last_known_good import Versions
@@ -113,8 +122,8 @@ def build_table(stored: Stored, short_hosts: bytes | None = None) -> RoutingTabl
     table = table.with_auth_services(valid_auth_services(stored), invalid_auth_services(stored))
     for key, value in stored.items():
         name = key.decode(errors="replace")
-        if name.startswith(ROUTES) and name.removeprefix(ROUTES) not in routes:
-            table = table.with_invalid(name.removeprefix(ROUTES), scan_route(value))
+        if name.startswith(ROUTES_TEXT) and name.removeprefix(ROUTES_TEXT) not in routes:
+            table = table.with_invalid(name.removeprefix(ROUTES_TEXT), scan_route(value))
     return table.with_short_hosts(read_short_hosts(short_hosts))
 
 
@@ -154,7 +163,7 @@ def named_consumer(stored: Stored, name: str) -> Consumer:
     Raises:
         ConfigError: The consumer does not exist.
     """
-    document = stored.get((CONSUMERS + name).encode("utf-8", "surrogateescape"))
+    document = stored.get((CONSUMERS_TEXT + name).encode("utf-8", "surrogateescape"))
     if document is None:
         table = RoutingTable().with_auth_services(valid_auth_services(stored))
         if user := auth_service_user(table, name):
@@ -170,21 +179,21 @@ def authenticate(
 
     Issuer keys are not fetched.
     """
-    prefixes = CONSUMERS.encode(), ISSUERS.encode()
+    prefixes = CONSUMERS, ISSUERS
     valid = {key: value for key, value in stored.items() if key.startswith(prefixes)}
     invalid = {key: valid.pop(key) for key in document_errors(valid)}
     names = {key.decode(errors="replace"): value for key, value in valid.items()}
     passwords = PasswordCache()
     consumers = Authenticator(
         [
-            read_consumer(name.removeprefix(CONSUMERS), value)
+            read_consumer(name.removeprefix(CONSUMERS_TEXT), value)
             for name, value in names.items()
-            if name.startswith(CONSUMERS)
+            if name.startswith(CONSUMERS_TEXT)
         ],
         [
-            read_issuer(name.removeprefix(ISSUERS), value)
+            read_issuer(name.removeprefix(ISSUERS_TEXT), value)
             for name, value in names.items()
-            if name.startswith(ISSUERS)
+            if name.startswith(ISSUERS_TEXT)
         ],
         passwords=passwords,
         invalid=invalid,
@@ -235,9 +244,9 @@ def describe_routes(stored: Stored) -> list[dict[str, Any]]:
     routes: dict[str, GatewayRoute] = {}
     described: dict[str, dict[str, Any]] = {}
     for key, value in sorted(stored.items()):
-        if not key.startswith(ROUTES.encode()):
+        if not key.startswith(ROUTES):
             continue
-        name = key.decode(errors="replace").removeprefix(ROUTES)
+        name = key.decode(errors="replace").removeprefix(ROUTES_TEXT)
         try:
             routes[name] = read_route(name, value)
             described[name] = _described(routes[name])
@@ -259,9 +268,9 @@ def describe_issuers(stored: Stored) -> list[dict[str, Any]]:
     """Describe each document under ``gateway/issuers/`` as a JSON object."""
     described: list[dict[str, Any]] = []
     for key, value in sorted(stored.items()):
-        if not key.startswith(ISSUERS.encode()):
+        if not key.startswith(ISSUERS):
             continue
-        name = key.decode(errors="replace").removeprefix(ISSUERS)
+        name = key.decode(errors="replace").removeprefix(ISSUERS_TEXT)
         try:
             issuer = read_issuer(name, value)
         except ConfigError as error:

@@ -19,12 +19,7 @@ from kvstore.routes.headers.response_edits import NOT_ON_OWN_RESPONSES, response
 from kvstore.routes.headers.response_headers import HeaderEdits
 from kvstore.routes.path_normalization import PathError, parts_of, split_target
 from kvstore.routes.reach.conflicts import route_conflicts
-from kvstore.routes.services.instances import (
-    SERVICES,
-    InvalidInstance,
-    ServiceInstance,
-    sticky_distance,
-)
+from kvstore.routes.services.instances import InvalidInstance, ServiceInstance, sticky_distance
 from kvstore.routes.table.availability import by_name_advice, unavailable_error
 from kvstore.routes.table.cors import preflight_of
 from kvstore.routes.table.matchers import host_of, shown
@@ -32,6 +27,7 @@ from kvstore.routes.table.policy import Decision, Rules
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable, inherited_by
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.types.prefixes import SERVICES
 
 LINES_MAX: Final = 20
 """The maximum number of routes or instances in the text output."""

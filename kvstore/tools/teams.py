@@ -17,6 +17,7 @@ from kvstore.changes.permissions import check_root
 from kvstore.client import Client, prefix_end
 from kvstore.tools.errors import ToolError
 from kvstore.types import calls
+from kvstore.types.prefixes import CONSUMERS, GATEWAYS, ROUTES, SERVICES
 from kvstore.types.teams import admin_permission, admin_prefixes, team_prefixes
 from kvstore.util.quoting import escape_bytes, escape_text
 
@@ -29,8 +30,8 @@ GROUPS_CLAIM: Final = "groups"
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 """A DNS label, because service names are host names. Without dots, no team's prefix has another."""
-_OWNED: Final = (b"config/", b"secrets/", b"gateway/routes/", b"gateway/consumers/", b"services/")
-_SHARED: Final = (b"config/base/", b"gateway/routes/", b"gateway/members/")
+_OWNED: Final = (b"config/", b"secrets/", ROUTES, CONSUMERS, SERVICES)
+_SHARED: Final = (b"config/base/", ROUTES, GATEWAYS)
 _ADMIN_FORMAT: Final = 9
 
 

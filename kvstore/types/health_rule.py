@@ -24,8 +24,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kvstore.types import prefixes
 from kvstore.types.base import KeyValue
+from kvstore.types.prefixes import GATEWAYS, SERVICES_TEXT
 from kvstore.types.reports import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_PASSING, HEALTH_STARTING
 from kvstore.types.service_health import (
     FAILING,
@@ -36,10 +36,8 @@ from kvstore.types.service_health import (
     registered_status,
 )
 
-GATEWAYS: Final = prefixes.GATEWAYS
 SHORT_HOSTS: Final = GATEWAYS + b"short-hosts"
 """The only key there that is no record. Gateways may write under no other prefix."""
-SERVICES: Final = prefixes.SERVICES.decode()
 
 
 class CheckResults(msgspec.Struct, frozen=True):
@@ -56,7 +54,7 @@ class CheckResults(msgspec.Struct, frozen=True):
     @property
     def applied(self) -> int:
         """The revision up to which the process knows the instances."""
-        return self.revisions.get(SERVICES, 0)
+        return self.revisions.get(SERVICES_TEXT, 0)
 
     def passes(self, key: str, created: int) -> bool:
         """Return whether the process has checked an instance successfully."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
 from kvstore.types.policy_rules import ACCUMULATING_RULES, accumulated_rules
+from kvstore.types.prefixes import GATEWAY
 from kvstore.util.durations import format_duration
 
 __all__ = [
@@ -28,7 +29,6 @@ POLICY_RULES: Final = tuple(
 """The names that ``PolicyChangeRequest.rules`` accepts."""
 HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
 
-_GATEWAY: Final = b"gateway/"
 _NESTED_NAMES_MAX: Final = 5
 _ROLLOUT_LOSSES: Final = (
     ("require_rollout", "the rollout requirement", "any writer can change them directly"),
@@ -250,7 +250,7 @@ def _lost_rules(prefix: bytes, before: Policy, after: Policy) -> Iterator[tuple[
         yield "schema", "the schema", effect
     if before.schema and before.check_formats and after.schema and not after.check_formats:
         yield "check_formats", "the format checks", 'the "format" keyword is ignored'
-    has_documents = prefix.startswith(_GATEWAY) or _GATEWAY.startswith(prefix)
+    has_documents = prefix.startswith(GATEWAY) or GATEWAY.startswith(prefix)
     if before.format and not after.format and has_documents:
         yield "gateway", "the gateway validation", "invalid documents are accepted"
     if before.require_message and not after.require_message:

@@ -11,7 +11,16 @@ ROUTES: Final = b"gateway/routes/"
 CONSUMERS: Final = b"gateway/consumers/"
 ISSUERS: Final = b"gateway/issuers/"
 GATEWAYS: Final = b"gateway/members/"
+"""The status that each gateway process publishes."""
 GATEWAY: Final = b"gateway/"
+
+# The same prefixes, for code that handles keys as text.
+SERVICES_TEXT: Final = SERVICES.decode()
+ROUTES_TEXT: Final = ROUTES.decode()
+CONSUMERS_TEXT: Final = CONSUMERS.decode()
+ISSUERS_TEXT: Final = ISSUERS.decode()
+GATEWAYS_TEXT: Final = GATEWAYS.decode()
+GATEWAY_TEXT: Final = GATEWAY.decode()
 
 _GATEWAY_END: Final = b"gateway0"
 

@@ -5,6 +5,7 @@ from functools import lru_cache
 from typing import Final
 
 from kvstore.types.base import KeyValue
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_instance import CACHED_BYTES_MAX, CACHED_MAX, stored_instance
 
 PASSING: Final = "passing"
@@ -78,7 +79,7 @@ def select_passing[T](
 
 def service_prefix(key: bytes) -> bytes:
     """Return the prefix that an instance's key shares with the others of its service."""
-    return key[: key.find(b"/", len(b"services/")) + 1] or key + b"/"
+    return key[: key.find(b"/", len(SERVICES)) + 1] or key + b"/"
 
 
 def by_service(items: Iterable[KeyValue]) -> dict[bytes, list[KeyValue]]:

@@ -14,6 +14,7 @@ from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.keys import key_warnings, lease_warnings, subsystem_objections
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
+from kvstore.types.prefixes import ISSUERS, ROUTES
 lazy from kvstore.changes.consequences.access import access_warnings
 lazy from kvstore.changes.consequences.access_summary import access_summary
 lazy from kvstore.changes.consequences.cluster import cluster_warnings
@@ -32,7 +33,7 @@ type Action = KeyChanges | t.Record
 
 WARNINGS_MAX: Final = 100
 """The maximum number of warnings about one action."""
-_GATEWAY_ACCESS: Final = (b"gateway/routes/", b"gateway/issuers/")
+_GATEWAY_ACCESS: Final = (ROUTES, ISSUERS)
 
 
 async def notices_for(reader: Reader, action: Action) -> list[t.Notice]:

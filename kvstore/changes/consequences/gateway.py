@@ -21,22 +21,30 @@ from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
 from kvstore.routes.callers.auth_service import AuthService
-from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.dry_run import build_table
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.last_known_good import search_history
-from kvstore.routes.parsing.route_parser import ROUTES, changed_routes
+from kvstore.routes.parsing.route_parser import changed_routes
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.routes.reach.conflicts import unused_messages, unused_routes
 from kvstore.routes.reach.plan import plan_lines
 from kvstore.routes.services.catalog import KnownServices
-from kvstore.routes.services.instances import SERVICES
 from kvstore.routes.table.availability import has_instance, unavailable_error
 from kvstore.routes.table.policy import Timeouts
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.issuers.issuer import Issuer
+from kvstore.types.prefixes import (
+    CONSUMERS_TEXT,
+    ISSUERS,
+    ISSUERS_TEXT,
+    ROUTES,
+    ROUTES_TEXT,
+    SERVICES,
+    SERVICES_TEXT,
+)
 from kvstore.util.quoting import counted, escape_bytes, escape_text, noun_with_names
 
 type _Credential = tuple[str, object]
@@ -51,11 +59,15 @@ async def document_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notic
     for question, warnings, needs in (
         # The objections say if the routes cannot be read.
         ("whether the routes conflict with others", _route_warnings, ""),
-        ("how this affects auth services", _auth_service_warnings, f"{ISSUERS} and {ROUTES}"),
-        ("whether the auth services have instances", _unavailable_auth_services, SERVICES.decode()),
-        ("whether the routes have instances", _instance_warnings, SERVICES.decode()),
-        ("which credentials this revokes", _consumer_warnings, CONSUMERS),
-        ("which tokens this revokes", _issuer_warnings, ISSUERS),
+        (
+            "how this affects auth services",
+            _auth_service_warnings,
+            f"{ISSUERS_TEXT} and {ROUTES_TEXT}",
+        ),
+        ("whether the auth services have instances", _unavailable_auth_services, SERVICES_TEXT),
+        ("whether the routes have instances", _instance_warnings, SERVICES_TEXT),
+        ("which credentials this revokes", _consumer_warnings, CONSUMERS_TEXT),
+        ("which tokens this revokes", _issuer_warnings, ISSUERS_TEXT),
     ):
         notices += await checked(_KIND, question, warnings(reader, changes), needs)
     return [t.Notice(each.level, each.kind, escape_text(each.text)) for each in notices]
@@ -67,7 +79,7 @@ async def route_plan(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     Raises:
         KvError: The routes cannot be read.
     """
-    if await changes.under(reader, ROUTES.encode()):
+    if await changes.under(reader, ROUTES):
         # With only some of the routes, the plan could be wrong.
         await routing_table(reader)
         for line in plan_lines(await route_change(reader, changes)):
@@ -81,7 +93,7 @@ async def compaction_warnings(reader: Reader, revision: int) -> list[t.Notice]:
     """Return a warning for each invalid route whose last valid version a compaction discards."""
 
     async def warnings() -> AsyncIterator[str]:
-        for key, value in (await reader.under(ROUTES.encode())).items():
+        for key, value in (await reader.under(ROUTES)).items():
             if not validation_error(key, value):
                 continue
             valid = await search_history(History(reader), key)
@@ -93,11 +105,11 @@ async def compaction_warnings(reader: Reader, revision: int) -> list[t.Notice]:
                     "that start later reject the requests that depend on it; fix it first"
                 )
 
-    return await checked(_KIND, "whether gateways need this history", warnings(), ROUTES)
+    return await checked(_KIND, "whether gateways need this history", warnings(), ROUTES_TEXT)
 
 
 async def _route_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if not await changes.under(reader, ROUTES.encode()):
+    if not await changes.under(reader, ROUTES):
         return
     change = await route_change(reader, changes)
     for warning in unused_messages(unused_routes(change.after, change.new, change.before)):
@@ -127,17 +139,17 @@ async def _tables(reader: Reader, changes: KeyChanges) -> tuple[RoutingTable, Ro
 
 
 def _writes_auth_service(changes: KeyChanges) -> bool:
-    return bool(valid_auth_services(changes.written(ISSUERS.encode())))
+    return bool(valid_auth_services(changes.written(ISSUERS)))
 
 
 async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if not (changes.touches(ROUTES.encode()) or changes.touches(ISSUERS.encode())):
+    if not (changes.touches(ROUTES) or changes.touches(ISSUERS)):
         return
     try:
         is_used = any(await auth_services(reader, changes))
     except KvError as error:
         # A team that may not read issuers gets a warning only if it writes a route with groups.
-        routes = changed_routes(changes.written(ROUTES.encode()))[0].values()
+        routes = changed_routes(changes.written(ROUTES))[0].values()
         has_groups = any(it and it.policy.rules and it.policy.rules.groups for it in routes)
         is_relevant = has_groups or _writes_auth_service(changes)
         if is_relevant or not ErrorKind.PERMISSION_DENIED.matches(error):
@@ -151,7 +163,7 @@ async def _auth_service_warnings(reader: Reader, changes: KeyChanges) -> AsyncIt
 async def _unavailable_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     if not _writes_auth_service(changes):
         return
-    before, after = await changed_documents(reader, changes, ISSUERS, read_issuer)
+    before, after = await changed_documents(reader, changes, ISSUERS_TEXT, read_issuer)
     for name, new in after.items():
         old = before.get(name)
         if not isinstance(new, AuthService) or (
@@ -213,7 +225,7 @@ def _needs_total(route: GatewayRoute | None) -> bool:
 
 
 async def _consumer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
-    before, after = await changed_documents(reader, changes, CONSUMERS, read_consumer)
+    before, after = await changed_documents(reader, changes, CONSUMERS_TEXT, read_consumer)
     owners = {each: new for new in after.values() if new for each in _credentials(new)}
     for name, old in before.items():
         action = f"{'changing' if after[name] else 'deleting'} consumer {name}"
@@ -231,7 +243,9 @@ async def _consumer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterat
         new = after[name] or next(heirs, None)
         if new is None or new.consumer != old.consumer:
             question = f"which routes allow consumer {name}"
-            for notice in await checked(_KIND, question, _lost_routes(reader, old, new), ROUTES):
+            for notice in await checked(
+                _KIND, question, _lost_routes(reader, old, new), ROUTES_TEXT
+            ):
                 yield notice
 
 
@@ -259,7 +273,7 @@ async def _lost_routes(
 
 
 async def _issuer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
-    before, after = await changed_documents(reader, changes, ISSUERS, read_issuer)
+    before, after = await changed_documents(reader, changes, ISSUERS_TEXT, read_issuer)
     trusted = {new.issuer for new in after.values() if isinstance(new, Issuer)}
     for name, old in before.items():
         action = f"{'changing' if after[name] else 'deleting'} issuer {name}"
@@ -268,11 +282,11 @@ async def _issuer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator
         if after[name] is None:
             question = f"which consumers and routes refer to issuer {name}"
             for notice in await checked(
-                _KIND, question, _references(reader, name), f"{CONSUMERS} and {ROUTES}"
+                _KIND, question, _references(reader, name), f"{CONSUMERS_TEXT} and {ROUTES_TEXT}"
             ):
                 yield notice
-    for key, (stored, written) in (await changes.under(reader, ISSUERS.encode())).items():
-        name = document_name(key, ISSUERS)
+    for key, (stored, written) in (await changes.under(reader, ISSUERS)).items():
+        name = document_name(key, ISSUERS_TEXT)
         if (
             stored
             and written is None
@@ -289,7 +303,9 @@ async def _issuer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator
 async def _references(reader: Reader, issuer: str) -> AsyncIterator[str]:
     consumers = [
         name
-        for name, document in (await stored_documents(reader, CONSUMERS, read_consumer)).items()
+        for name, document in (
+            await stored_documents(reader, CONSUMERS_TEXT, read_consumer)
+        ).items()
         if any(source == issuer for source, _ in document.tokens)
     ]
     if consumers:

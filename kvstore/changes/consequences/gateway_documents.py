@@ -11,15 +11,15 @@ from kvstore.client import Item, KvError, prefix_end
 from kvstore.client.models import item_of
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.routes.callers.auth_service import AuthService
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
-from kvstore.routes.parsing.route_parser import ROUTES, read_route
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.parsing.stored_issuers import valid_auth_services
 from kvstore.routes.reach.change import RouteChange
-from kvstore.routes.services.instances import SERVICES
 from kvstore.routes.table.routes import GatewayRoute, Routes
 from kvstore.routes.table.table import RoutingTable
+from kvstore.types.prefixes import ISSUERS_TEXT, ROUTES, ROUTES_TEXT, SERVICES
 
 KEPT_ROUTES_MAX: Final = 4096
 """The number of parsed routes to keep between actions, each of which needs all routes."""
@@ -109,12 +109,12 @@ async def routing_table(reader: Reader) -> RoutingTable:
 
 
 async def _stored_table(reader: Reader) -> RoutingTable:
-    return await _table_of(reader, await reader.under(ROUTES.encode()))
+    return await _table_of(reader, await reader.under(ROUTES))
 
 
 async def _table_of(reader: Reader, stored: Mapping[bytes, bytes]) -> RoutingTable:
-    routes = await _in_effect(reader, ROUTES, read_route, stored)
-    values = {document_name(key, ROUTES): value for key, value in sorted(stored.items())}
+    routes = await _in_effect(reader, ROUTES_TEXT, read_route, stored)
+    values = {document_name(key, ROUTES_TEXT): value for key, value in sorted(stored.items())}
     invalid = {name: scan_route(value) for name, value in values.items() if name not in routes}
     return RoutingTable(routes=Routes(routes.values()), invalid=invalid)
 
@@ -124,7 +124,7 @@ async def auth_services(
 ) -> tuple[list[AuthService], list[AuthService]]:
     """Return all auth services before and after a change."""
     before = await reader.once(_issuers_for_routes)
-    after = before | (await changed_documents(reader, changes, ISSUERS, read_issuer))[1]
+    after = before | (await changed_documents(reader, changes, ISSUERS_TEXT, read_issuer))[1]
     return (
         [each for each in before.values() if isinstance(each, AuthService)],
         [each for each in after.values() if isinstance(each, AuthService)],
@@ -133,7 +133,7 @@ async def auth_services(
 
 async def _issuers_for_routes(reader: Reader) -> dict[str, object]:
     try:
-        return await stored_documents(reader, ISSUERS, read_issuer)
+        return await stored_documents(reader, ISSUERS_TEXT, read_issuer)
     except KvError as error:
         if not (reader.hidden_issuers and ErrorKind.PERMISSION_DENIED.matches(error)):
             raise
@@ -148,7 +148,7 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
 
     For a team that may not read all routes, the tables have only the routes that it changes.
     """
-    changed = await changes.under(reader, ROUTES.encode())
+    changed = await changes.under(reader, ROUTES)
     cache, key = await reader.once(_new_cache), tuple(changed.items())
     if key not in cache:
         try:
@@ -156,7 +156,7 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
         except KvError as error:
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
-            own = changes.written(ROUTES.encode()) | {it: old for it, (old, _) in changed.items()}
+            own = changes.written(ROUTES) | {it: old for it, (old, _) in changed.items()}
             table = await _table_of(reader, {it: old for it, old in own.items() if old is not None})
         try:
             table = table.with_auth_services((await auth_services(reader, changes))[1])
@@ -164,7 +164,7 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
             # The routes are still right without the names of auth services.
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
-        routes = (await changed_documents(reader, changes, ROUTES, read_route))[1]
+        routes = (await changed_documents(reader, changes, ROUTES_TEXT, read_route))[1]
         cache[key] = RouteChange(table, routes)
     change: RouteChange = cache[key]
     return change
@@ -189,8 +189,8 @@ async def written_routes(
     reader: Reader, changes: KeyChanges
 ) -> AsyncIterator[tuple[GatewayRoute | None, GatewayRoute]]:
     """Yield the version in effect, if any, and the new version of each changed route."""
-    if any(put.key.startswith(ROUTES.encode()) for put in changes.puts):
-        before, after = await changed_documents(reader, changes, ROUTES, read_route)
+    if any(put.key.startswith(ROUTES) for put in changes.puts):
+        before, after = await changed_documents(reader, changes, ROUTES_TEXT, read_route)
         for name, route in after.items():
             if route:
                 yield before.get(name), route

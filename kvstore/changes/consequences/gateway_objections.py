@@ -22,20 +22,29 @@ from kvstore.changes.consequences.gateway_documents import (
     written_routes,
 )
 from kvstore.changes.consequences.reader import Reader
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.client.models import item_of
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.routes.callers.consumer import CONSUMERS, ConsumerDocument, read_consumer
+from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
 from kvstore.routes.callers.headers import is_claim_header
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.parsing.document_types import validation_error
-from kvstore.routes.parsing.route_parser import ANYONE, ROUTES, lacks_conditions, read_route
+from kvstore.routes.parsing.route_parser import ANYONE, lacks_conditions, read_route
 from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
 from kvstore.routes.reach.conflicts import ambiguous_routes
 from kvstore.routes.reach.openings import find_openings
 from kvstore.routes.sections import lenient_text
 from kvstore.routes.table.matchers import is_identity_header
 from kvstore.shared.issuers.issuer import Issuer
+from kvstore.types.prefixes import (
+    CONSUMERS,
+    CONSUMERS_TEXT,
+    GATEWAYS,
+    ISSUERS,
+    ISSUERS_TEXT,
+    ROUTES,
+    ROUTES_TEXT,
+)
 from kvstore.util.quoting import escape_text, noun_with_names, some_of
 
 _INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
@@ -48,16 +57,16 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
     for kind, question, check, needs in (
         (_INVALID, "whether the documents are valid", _invalid_documents, ""),
         (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
-        (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES),
+        (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES_TEXT),
         (_UNINTENDED, "whether all gateways can read the routes", _unreadable_routes, ""),
         (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
         (_UNINTENDED, "whether the routes read forgeable headers", _unverified_headers, ""),
-        (_UNINTENDED, "whether two documents have one issuer", _duplicate_issuers, ISSUERS),
+        (_UNINTENDED, "whether two documents have one issuer", _duplicate_issuers, ISSUERS_TEXT),
         (
             _UNINTENDED,
             "whether tokens gain groups",
             _unclaimed_tokens,
-            f"{CONSUMERS} and {ISSUERS}",
+            f"{CONSUMERS_TEXT} and {ISSUERS_TEXT}",
         ),
     ):
         try:
@@ -78,9 +87,9 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
 
 async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     parsers: dict[str, Callable[[str, bytes], object]] = {
-        ROUTES: read_route,
-        CONSUMERS: read_consumer,
-        ISSUERS: read_issuer,
+        ROUTES_TEXT: read_route,
+        CONSUMERS_TEXT: read_consumer,
+        ISSUERS_TEXT: read_issuer,
     }
     for prefix, parse in parsers.items():
         for key, value in changes.written(prefix.encode()).items():
@@ -90,21 +99,22 @@ async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterat
                 yield validation_error(key, value)
             elif isinstance(document, Issuer) and document.void_reason:
                 yield f"{prefix}{name}: {document.void_reason}"
-    for key, value in changes.written(ROUTES.encode()).items():
-        name = document_name(key, ROUTES)
+    for key, value in changes.written(ROUTES).items():
+        name = document_name(key, ROUTES_TEXT)
         route = await parsed(reader, read_route, name, value)
         if route is None:
             continue
         if headers := sorted(filter(is_identity_header, route.headers_matched)):
             yield (
-                f"{ROUTES}{name}: any client can send {headers[0].decode()}, so a route cannot "
-                "match on it; use allow instead"
+                f"{ROUTES_TEXT}{name}: any client can send {headers[0].decode()}, so a route "
+                "cannot match on it; use allow instead"
             )
         takes_all = not (route.is_by_name or route.conditions.hosts or route.conditions.path.parts)
         if takes_all and lacks_conditions(name, value) and not await _was_bare(reader, key):
             yield (
-                f"{ROUTES}{name}: a route needs host, path or by_name; add by_name: true for calls "
-                "between services, a host to publish the service, or path: /* for every request"
+                f"{ROUTES_TEXT}{name}: a route needs host, path or by_name; add by_name: true for "
+                "calls between services, a host to publish the service, or path: /* for every "
+                "request"
             )
 
 
@@ -118,11 +128,11 @@ async def _was_bare(reader: Reader, key: bytes) -> bool:
         raise
     if stored is None or validation_error(key, stored):
         return False
-    return lacks_conditions(document_name(key, ROUTES), stored)
+    return lacks_conditions(document_name(key, ROUTES_TEXT), stored)
 
 
 async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if changes.written(ROUTES.encode()):
+    if changes.written(ROUTES):
         for problem in routes_without_login(await route_change(reader, changes)):
             yield problem
 
@@ -135,7 +145,7 @@ async def _unverified_headers(reader: Reader, changes: KeyChanges) -> AsyncItera
         headers -= old.headers_read if old else set()
         for header in sorted(headers):
             yield _unverified_message(route.name, header, "the verified claim")
-    if not (changes.written(ROUTES.encode()) or changes.written(ISSUERS.encode())):
+    if not (changes.written(ROUTES) or changes.written(ISSUERS)):
         return
     before, after = await auth_services(reader, changes)
     if after:
@@ -154,10 +164,10 @@ def _unverified_message(route: str, header: bytes, verified: str) -> str:
 
 async def _duplicate_issuers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     """Yield the documents that start to share their 'iss' with another."""
-    if not changes.written(ISSUERS.encode()):
+    if not changes.written(ISSUERS):
         return
-    before, changed = await changed_documents(reader, changes, ISSUERS, read_issuer)
-    after = {**await stored_documents(reader, ISSUERS, read_issuer), **changed}
+    before, changed = await changed_documents(reader, changes, ISSUERS_TEXT, read_issuer)
+    after = {**await stored_documents(reader, ISSUERS_TEXT, read_issuer), **changed}
     names: dict[str, list[str]] = {}
     for name, document in sorted(after.items()):
         if isinstance(document, Issuer):
@@ -180,13 +190,13 @@ async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterat
 
     Those gateways consider such a document invalid. They can only keep an earlier version.
     """
-    if not changes.written(ROUTES.encode()):
+    if not changes.written(ROUTES):
         return
     change = await route_change(reader, changes)
     names = [name for name, it in change.new.items() if it.admits_anyone and name not in change.old]
     if not names:
         return
-    stored = await reader.under(GATEWAYS.encode())
+    stored = await reader.under(GATEWAYS)
     records = (Gateway.of(item_of(t.KeyValue(key, value=it))) for key, it in stored.items())
     if outdated := sorted({each.gateway for each in records if each and not each.version}):
         yield (
@@ -198,13 +208,10 @@ async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterat
 
 async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     try:
-        if not await changes.under(reader, ROUTES.encode()):
+        if not await changes.under(reader, ROUTES):
             return
     except KvError as error:
-        if not (
-            ErrorKind.PERMISSION_DENIED.matches(error)
-            and any(changes.deleted_under(ROUTES.encode()))
-        ):
+        if not (ErrorKind.PERMISSION_DENIED.matches(error) and any(changes.deleted_under(ROUTES))):
             raise
         yield "deleting routes may expose a service, and the check needs permission to read them"
         return
@@ -225,7 +232,7 @@ async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterat
 
 
 async def _several_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if not (changes.written(ROUTES.encode()) or changes.written(ISSUERS.encode())):
+    if not (changes.written(ROUTES) or changes.written(ISSUERS)):
         return
     before, after = await auth_services(reader, changes)
     if len(after) > 1:
@@ -239,22 +246,22 @@ async def _several_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIt
 
 async def _unclaimed_tokens(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     """Yield the consumers whose tokens get their issuer's groups instead of the consumer's."""
-    old, new = await changed_documents(reader, changes, CONSUMERS, read_consumer)
-    changed = await changes.under(reader, CONSUMERS.encode())
+    old, new = await changed_documents(reader, changes, CONSUMERS_TEXT, read_consumer)
+    changed = await changes.under(reader, CONSUMERS)
     # Gateways reject the tokens that an invalid consumer mentions, until it is deleted.
     invalid = {
         name: text
         for key, (stored, written) in changed.items()
-        if stored and written is None and (name := document_name(key, CONSUMERS)) not in old
+        if stored and written is None and (name := document_name(key, CONSUMERS_TEXT)) not in old
         if "subject" in (text := lenient_text(stored))
     }
-    old_issuers, new_issuers = await changed_documents(reader, changes, ISSUERS, read_issuer)
+    old_issuers, new_issuers = await changed_documents(reader, changes, ISSUERS_TEXT, read_issuer)
     if old_issuers or (new_issuers and await _shadows_issuer(reader, new_issuers)):
-        old = await stored_documents(reader, CONSUMERS, read_consumer)
+        old = await stored_documents(reader, CONSUMERS_TEXT, read_consumer)
     claimed = {token for each in (old | new).values() if each for token in each.tokens}
     if not (invalid or new_issuers or any(set(it.tokens) - claimed for it in old.values())):
         return
-    stored_issuers = await stored_documents(reader, ISSUERS, read_issuer)
+    stored_issuers = await stored_documents(reader, ISSUERS_TEXT, read_issuer)
     signers = _signers({**stored_issuers, **new_issuers})
     for document in old.values():
         for source, subject in document.tokens:
@@ -269,7 +276,7 @@ async def _unclaimed_tokens(reader: Reader, changes: KeyChanges) -> AsyncIterato
 
 
 async def _shadows_issuer(reader: Reader, written: Mapping[str, object]) -> bool:
-    stored = _signers(await stored_documents(reader, ISSUERS, read_issuer))
+    stored = _signers(await stored_documents(reader, ISSUERS_TEXT, read_issuer))
     return not stored.keys().isdisjoint(_signers(written))
 
 

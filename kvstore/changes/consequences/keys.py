@@ -10,13 +10,13 @@ from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import BATCH_MAX
 from kvstore.documents.keys import is_lock_key
 from kvstore.types import NoticeKind
+from kvstore.types.prefixes import CONSUMERS, ISSUERS, ROUTES, SERVICES
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 lazy from kvstore.changes.consequences.gateway import document_warnings
 lazy from kvstore.changes.consequences.gateway_objections import document_objections
 lazy from kvstore.changes.consequences.services import instance_warnings
 
-_GATEWAY_DOCUMENTS: Final = (b"gateway/routes/", b"gateway/consumers/", b"gateway/issuers/")
-_SERVICES: Final = b"services/"
+_GATEWAY_DOCUMENTS: Final = (ROUTES, CONSUMERS, ISSUERS)
 _PRESENCE_RULES: Final = ("required", "dependentRequired", "minProperties")
 _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 """Only a key with such a name can be a lock, so other deletions need no read."""
@@ -71,7 +71,7 @@ async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Not
     # The gateway's parsers are slow to import.
     if any(map(changes.touches, _GATEWAY_DOCUMENTS)):
         notices += await document_warnings(reader, changes)
-    if changes.touches(_SERVICES):
+    if changes.touches(SERVICES):
         notices += await instance_warnings(reader, changes)
     return notices
 
@@ -113,7 +113,7 @@ async def _deleted_locks(reader: Reader, changes: KeyChanges) -> AsyncIterator[s
 
 def _may_be_lock(key: bytes) -> bool:
     # Instances are often named after their lease too.
-    return bool(_ENDS_IN_LEASE_ID.search(key)) and not key.startswith((_SERVICES, t.SYSTEM_PREFIX))
+    return bool(_ENDS_IN_LEASE_ID.search(key)) and not key.startswith((SERVICES, t.SYSTEM_PREFIX))
 
 
 def _is_lock(key: bytes, lease_id: int) -> bool:

@@ -6,15 +6,14 @@ from kvstore.changes.consequences.changes import KeyChanges
 from kvstore.changes.consequences.gateway_documents import routing_table
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import prefix_end
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.services.instances import (
-    SERVICES,
     ServiceInstance,
     accepts_requests,
     is_available,
     read_instance,
 )
 from kvstore.types import LookupRequest, LookupResponse, Notice, NoticeKind
+from kvstore.types.prefixes import ROUTES_TEXT, SERVICES, SERVICES_TEXT
 from kvstore.types.service_health import FAILING
 from kvstore.util.quoting import escape_bytes, escape_text
 from kvstore.util.version_order import version_order
@@ -27,7 +26,7 @@ async def instance_warnings(reader: Reader, changes: KeyChanges) -> list[Notice]
         NoticeKind.LAST_INSTANCE,
         question,
         _warnings(reader, changes),
-        f"all its instances under {SERVICES.decode()}",
+        f"all its instances under {SERVICES_TEXT}",
     )
 
 
@@ -66,7 +65,7 @@ async def _warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | 
                 NoticeKind.LAST_INSTANCE,
                 f"whether a route needs the last instance of a version of {escape_text(service)}",
                 _stranded_routes(reader, service, lost, _versions(after)),
-                ROUTES,
+                ROUTES_TEXT,
             ):
                 yield notice
 

@@ -8,6 +8,7 @@ from kvstore.cli.common.output import cell, counted, write_table
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client, prefix_end
 from kvstore.tools.teams import QUOTA_BYTES, Group, add_team, check_team, owned_prefixes, role_of
+from kvstore.types.prefixes import GATEWAY
 from kvstore.util.sizes import format_size, size_bytes
 
 
@@ -106,7 +107,7 @@ def _print_prefixes(client: Client, name: str) -> None:
         policies = client.policy_list(prefix, exact=True).policies
         quota = next((each.quota_bytes for each in policies), 0)
         count = client.get(prefix, prefix_end(prefix), count_only=True).count
-        example = prefix.decode() + ("web" if prefix.startswith(b"gateway/") else "web/")
+        example = prefix.decode() + ("web" if prefix.startswith(GATEWAY) else "web/")
         size = format_size(quota, decimal=True) if quota else "none"
         rows.append((prefix.decode(), example, size, counted(count, "key")))
     write_table(("prefix", "example", "quota", "stored"), rows)

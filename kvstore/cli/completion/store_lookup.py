@@ -10,8 +10,8 @@ from kvstore.cli.common.global_options import GlobalOptions, connect
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
-from kvstore.client.discovery.registry import SERVICES
 from kvstore.errors import KvstoreError
+from kvstore.types.prefixes import SERVICES_TEXT
 
 TIMEOUT_SECONDS: Final = 1.0
 """A slower response is useless, because the user has kept typing."""
@@ -64,13 +64,13 @@ def keys(client: Client, typed: str, _: object) -> Iterable[Name]:
 
 def services(client: Client, typed: str, _: object) -> Iterable[Name]:
     """List the services that have an instance."""
-    for child in _children(client, encoded(SERVICES + typed)):
-        yield Name(child.text.removeprefix(SERVICES).rstrip("/"))
+    for child in _children(client, encoded(SERVICES_TEXT + typed)):
+        yield Name(child.text.removeprefix(SERVICES_TEXT).rstrip("/"))
 
 
 def instances(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
     """List the instances of the service named by the previous argument."""
-    prefix = f"{SERVICES}{arguments[-1]}/"
+    prefix = f"{SERVICES_TEXT}{arguments[-1]}/"
     for child in _children(client, encoded(prefix + typed)):
         yield Name(child.text.removeprefix(prefix))
 

@@ -28,7 +28,7 @@ from kvstore.cli.gateway.permissions import (
     writing,
 )
 from kvstore.client import Client, KvError, Store, op
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
+from kvstore.client.discovery.gateway_status import Gateway, gateways, wait_gateways
 from kvstore.client.lowlevel import run
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.routes.parsing.document_types import (
@@ -39,9 +39,9 @@ from kvstore.routes.parsing.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types import BatchRequest, ChangeRequest, Compare, NoticeKind
+from kvstore.types.prefixes import GATEWAYS_TEXT, ROUTES_TEXT
 from kvstore.util.quoting import counted, escape_text
 from kvstore.util.text_encoding import decode_text
 
@@ -188,7 +188,7 @@ def _preview(store: Store, documents: Mapping[str, bytes | None], *, force: bool
     changes = KeyChanges.of((encoded(key), data) for key, data in documents.items())
     plan = route_plan(Reader.of(store.transport), changes)
     question = "whether this makes a service public" if changes.puts else "who loses access"
-    for note in run(checked(NoticeKind.GATEWAY, question, plan, ROUTES)):
+    for note in run(checked(NoticeKind.GATEWAY, question, plan, ROUTES_TEXT)):
         print(f"note: {note.text}", file=sys.stderr)
 
 
@@ -293,7 +293,7 @@ def wait_until_applied(store: Store, revisions: Mapping[str, int]) -> int:
     incomplete.
     """
     transport = store.transport
-    with reading(f"{GATEWAYS}, which --wait needs"):
+    with reading(f"{GATEWAYS_TEXT}, which --wait needs"):
         running, _ = run(gateways(transport))
     if not running:
         print("no gateways are running, or none is connected to the store", file=sys.stderr)

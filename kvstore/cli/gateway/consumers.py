@@ -14,9 +14,10 @@ from kvstore.cli.gateway.config import SIMPLE, wait_option, wait_until_applied
 from kvstore.cli.gateway.permissions import read_document, writing
 from kvstore.client import Client, ConflictError, Store
 from kvstore.routes.callers.api_keys import RANDOM_BYTES, hash_of_key, new_key
-from kvstore.routes.callers.consumer import CONSUMERS, read_consumer
+from kvstore.routes.callers.consumer import read_consumer
 from kvstore.routes.callers.passwords import hash_of_password
 from kvstore.routes.parsing.consumer_editor import new_consumer, with_key
+from kvstore.types.prefixes import CONSUMERS_TEXT
 from kvstore.util.text_encoding import decode_stored
 
 _EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"
@@ -89,7 +90,7 @@ def add(
 def add_key(client: Client, name: str, note: str, expires: str, *, wait: bool) -> int:
     """Add an API key to a consumer; existing keys stay valid."""
     store = Store(client.transport)
-    item = read_document(store, CONSUMERS + name)
+    item = read_document(store, CONSUMERS_TEXT + name)
     if item is None:
         raise click.ClickException(f"consumer {name} not found; create it with 'add'")
     while True:
@@ -111,12 +112,12 @@ def _with_new_key(document: str, note: str, expires: str) -> tuple[str, str]:
 
 def _write(store: Store, name: str, document: str, revision: int) -> int:
     read_consumer(name, document.encode())
-    with writing(store, [CONSUMERS + name]):
-        return store.put(CONSUMERS + name, document, if_revision=revision)
+    with writing(store, [CONSUMERS_TEXT + name]):
+        return store.put(CONSUMERS_TEXT + name, document, if_revision=revision)
 
 
 def _print_key(store: Store, name: str, revision: int, key: str, *, wait: bool) -> int:
     """Print only the key on standard output, so that scripts can capture it."""
     if key:
         print(key, flush=True)
-    return wait_until_applied(store, {CONSUMERS + name: revision}) if wait else 0
+    return wait_until_applied(store, {CONSUMERS_TEXT + name: revision}) if wait else 0

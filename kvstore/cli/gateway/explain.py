@@ -10,7 +10,7 @@ import msgspec
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.client import Client, Store
-from kvstore.client.discovery.gateway_status import GATEWAYS, gateways
+from kvstore.client.discovery.gateway_status import gateways
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.errors import ConfigError
 from kvstore.gateway.consumer_registry import ConsumerRegistry
@@ -30,11 +30,11 @@ from kvstore.routes.dry_run import (
 )
 from kvstore.routes.explain import as_text
 from kvstore.routes.parsing.document_types import READERS
-from kvstore.routes.services.instances import SERVICES
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types.health_rule import SHORT_HOSTS
+from kvstore.types.prefixes import GATEWAYS_TEXT, SERVICES_TEXT
 from kvstore.util.quoting import escape_text
 lazy from kvstore.shared.issuers import jwks_fetch
 
@@ -71,13 +71,13 @@ def explain(
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     store = Store(client.transport)
-    readable = read_prefixes(store, (SERVICES.decode(), *READERS), revision, is_routing=True)
+    readable = read_prefixes(store, (SERVICES_TEXT, *READERS), revision, is_routing=True)
     stored = {item.key_bytes: item.value for items in readable.values() for item in items}
     earlier = apply_fallbacks(
         KeyOperations(store.transport), stored, document_errors(stored), revision
     )
     problems = run(earlier).values()
-    with reading(GATEWAYS):
+    with reading(GATEWAYS_TEXT):
         running = [] if revision else run(gateways(store.transport))[0]
         hosts = None if revision else store.get(SHORT_HOSTS)
     for problem in (*problems, *fallback_notes(stored, running)):

@@ -11,9 +11,8 @@ from kvstore.client.lowlevel import run
 from kvstore.client.models import Pages, range_of
 from kvstore.errors import ErrorKind
 from kvstore.routes.parsing.document_types import READERS
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.tools.common.readable import readable_ranges
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import ROUTES_TEXT, SERVICES_TEXT
 from kvstore.util.quoting import escape_text
 
 
@@ -56,7 +55,7 @@ def read_prefixes(
     ranges = {prefix: readable_ranges(store, prefix) for prefix in prefixes}
     partial = [prefix for prefix, parts in ranges.items() if parts != [range_of(prefix)]]
     for prefix in partial:
-        is_needed = prefix == ROUTES or (prefix == SERVICES and not ranges[prefix])
+        is_needed = prefix == ROUTES_TEXT or (prefix == SERVICES_TEXT and not ranges[prefix])
         if (is_routing and is_needed) or not any(ranges.values()):
             with reading(prefix):
                 raise ErrorKind.PERMISSION_DENIED.error()

@@ -15,7 +15,6 @@ from kvstore.cli.gateway.permissions import read_prefixes, reading
 from kvstore.cli.services.health import Verdict, read_health, report_health, write_service_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.discovery.gateway_status import (
-    GATEWAYS,
     Gateway,
     gateways,
     instance_states,
@@ -25,14 +24,12 @@ from kvstore.client.discovery.registry import Lookup
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
 from kvstore.errors import ErrorKind
-from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.parsing.document_types import READERS, name_of, validation_error
 from kvstore.routes.parsing.last_known_good import last_valid_value
-from kvstore.routes.parsing.route_parser import ANYONE, ROUTES, changed_routes
+from kvstore.routes.parsing.route_parser import ANYONE, changed_routes
 from kvstore.routes.parsing.stored_issuers import void_grants
 from kvstore.routes.reach.inheritance import inherited_rules
 from kvstore.routes.services.instances import (
-    SERVICES,
     InvalidInstance,
     ServiceInstance,
     names_of,
@@ -43,6 +40,7 @@ from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
+from kvstore.types.prefixes import GATEWAYS_TEXT, ISSUERS_TEXT, ROUTES_TEXT, SERVICES, SERVICES_TEXT
 from kvstore.util.quoting import escape_text, noun_with_names, some_of
 
 LATE_SECONDS: Final = 2.0
@@ -126,7 +124,7 @@ def status(client: Client, service: str | None) -> int:
 
 
 def _collect(store: Store, service: str | None) -> Status:
-    stored = read_prefixes(store, (SERVICES.decode(), *READERS), is_routing=True)
+    stored = read_prefixes(store, (SERVICES_TEXT, *READERS), is_routing=True)
     newest = {
         prefix: max((item.revision for item in items), default=0)
         for prefix, items in stored.items()
@@ -141,14 +139,14 @@ def _collect(store: Store, service: str | None) -> Status:
         kept = f"; keeps {', '.join(gateway.kept)} after expiry" if gateway.kept else ""
         return ("current" if is_current(gateway) else "behind") + kept
 
-    with reading(GATEWAYS):
+    with reading(GATEWAYS_TEXT):
         run(wait_gateways(store.transport, is_current, store.transport.clock() + LATE_SECONDS))
     running, revision = run(gateways(store.transport))
     lookups = [
         Lookup(store.transport, *part, revision=revision)
-        for part in readable_ranges(store, SERVICES.decode())
+        for part in readable_ranges(store, SERVICES_TEXT)
     ]
-    stored[SERVICES.decode()] = [item for lookup in lookups for item in run(lookup.all())]
+    stored[SERVICES_TEXT] = [item for lookup in lookups for item in run(lookup.all())]
     statuses = {key: each for lookup in lookups for key, each in lookup.statuses.items()}
     in_effect = partial(_in_effect, store, running=running)
     return _status(revision, stored, statuses, running, service, state, in_effect)
@@ -157,7 +155,7 @@ def _collect(store: Store, service: str | None) -> Status:
 def _collect_stale(client: Client, service: str | None, error: KvError) -> Status:
     """Build the status from serializable reads, which need no leader."""
     stored, revision = {}, 0
-    for prefix in (SERVICES.decode(), *READERS, GATEWAYS):
+    for prefix in (SERVICES_TEXT, *READERS, GATEWAYS_TEXT):
         try:
             response = client.get(*range_of(prefix), serializable=True)
         except KvError as failure:
@@ -165,7 +163,7 @@ def _collect_stale(client: Client, service: str | None, error: KvError) -> Statu
             raise error if ErrorKind.PERMISSION_DENIED.matches(failure) else failure from None
         stored[prefix] = [item_of(kv) for kv in response.kvs]
         revision = response.header.revision if response.header else revision
-    running = [gateway for item in stored[GATEWAYS] if (gateway := Gateway.of(item))]
+    running = [gateway for item in stored[GATEWAYS_TEXT] if (gateway := Gateway.of(item))]
     state = "stale: the store is unavailable"
     report = _status(revision, stored, {}, running, service, lambda _: state, lambda _: "unknown")
     return msgspec.structs.replace(report, stale=error.message)
@@ -181,12 +179,10 @@ def _status(
     in_effect: Callable[[bytes], str],
 ) -> Status:
     entries = {
-        item.key_bytes: read_instance(item.key_bytes, item.value)
-        for item in stored[SERVICES.decode()]
+        item.key_bytes: read_instance(item.key_bytes, item.value) for item in stored[SERVICES_TEXT]
     }
     registrations = [
-        KeyValue(item.key_bytes, item.created, value=item.value)
-        for item in stored[SERVICES.decode()]
+        KeyValue(item.key_bytes, item.created, value=item.value) for item in stored[SERVICES_TEXT]
     ]
     health = instance_states(running, registrations, statuses)
     instances = [
@@ -215,11 +211,11 @@ def _status(
         if (problem := validation_error(item.key_bytes, item.value))
     ]
     services = _services(instances, running)
-    routes = changed_routes({item.key_bytes: item.value for item in stored[ROUTES]})[0]
+    routes = changed_routes({item.key_bytes: item.value for item in stored[ROUTES_TEXT]})[0]
     table = RoutingTable().with_routes(routes)
-    void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS]})
+    void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS_TEXT]})
     warnings = list(_unreadable(table, running))
-    warnings += [f"{name_of(ISSUERS + name)}: {reason}" for name, reason in void.items()]
+    warnings += [f"{name_of(ISSUERS_TEXT + name)}: {reason}" for name, reason in void.items()]
     inherited = _inherited(table, service)
     return Status(revision, services, instances, rows, invalid, inherited, warnings=warnings)
 

@@ -18,7 +18,6 @@ from kvstore.cli.programs.options import (
     separator_option,
 )
 from kvstore.client import Client
-from kvstore.client.discovery.registry import SERVICES
 from kvstore.client.settings.config_cache import ConfigCache
 from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.output import FORMATS
@@ -32,6 +31,7 @@ from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Instances, Renderer
 from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
+from kvstore.types.prefixes import SERVICES
 lazy from kvstore.tools.programs.render_output import RenderOutput
 lazy from kvstore.tools.programs.template import Template
 
@@ -181,7 +181,7 @@ def _service_prefixes(template: Template | None, layers: int) -> list[bytes]:
     count = layers + len(services)
     # A feed needs at least one prefix, even for a template that reads nothing.
     if not count or (services and count > INSTANCE_PREFIXES_MAX):
-        return [SERVICES.encode()]
+        return [SERVICES]
     return services
 
 

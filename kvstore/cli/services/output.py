@@ -14,7 +14,7 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import cell, write_line, write_table
 from kvstore.cli.services.health import Verdict, report_health, write_service_table
 from kvstore.client import Instance, Item, KvError
-from kvstore.client.discovery.registry import SERVICES
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.service_health import (
     DRAINING,
     KEPT,
@@ -160,7 +160,7 @@ def _without_agent_state(fields: dict[str, Any]) -> dict[str, Any]:
 def described(item: Item, status: str) -> dict[str, Any]:
     """Describe an instance as ``/v1/services`` does. An unparsable value becomes the address."""
     key = item.key_bytes.decode(errors="replace")
-    service, _, instance = key.removeprefix(SERVICES).partition("/")
+    service, _, instance = key.removeprefix(SERVICES_TEXT).partition("/")
     fields = msgspec.to_builtins(Instance.of(item, PASSING))
     fields.pop("name", None)
     return {"service": service, "instance": instance, **fields, "status": status}

@@ -24,7 +24,7 @@ from kvstore.cli.services.instance_options import TEXT, instance_options, min_dr
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
 from kvstore.client import Client, Instance, Item, KvError, Resynced, Store
 from kvstore.client.discovery.drain import drain_expired, plan_expired_drain, wait_drained
-from kvstore.client.discovery.registry import SERVICES, Lookup
+from kvstore.client.discovery.registry import Lookup
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
 from kvstore.shared.runtime.queued_stderr import queue_stderr
@@ -34,6 +34,7 @@ from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import report_busy
 from kvstore.types import SKIPPED_FORBIDDEN, ExpiriesRequest, LeaseGrantRequest, calls
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 from kvstore.types.service_drain import (
     END_DRAIN_TTL_SECONDS,
     clear_draining,
@@ -365,13 +366,13 @@ def list_(client: Client, name: str | None, *, passing: bool) -> None:
 
 def _permitted_instances(client: Client) -> tuple[list[Item], int]:
     """Return the instances that the user may read and their revision, and say if more may exist."""
-    lookup = Lookup(client.transport, *range_of(SERVICES))
+    lookup = Lookup(client.transport, *range_of(SERVICES_TEXT))
     try:
         return run(lookup.all()), lookup.revision
     except KvError as error:
         if error != DENIED:
             raise
-        if not (parts := readable_ranges(Store(client.transport), SERVICES)):
+        if not (parts := readable_ranges(Store(client.transport), SERVICES_TEXT)):
             raise
     items, revision = [], 0
     for part in parts:
@@ -455,9 +456,9 @@ def _prefix(service_name: str | None, *, is_required: bool = False) -> bytes:
     if service_name is None:
         if is_required:
             raise click.UsageError("--passing requires a service name")
-        return SERVICES.encode()
+        return SERVICES
     if not service_name or "/" in service_name:
         raise click.UsageError(
             f"a service name must be non-empty and must not contain '/': {service_name!r}"
         )
-    return SERVICES.encode() + encoded(service_name) + b"/"
+    return SERVICES + encoded(service_name) + b"/"

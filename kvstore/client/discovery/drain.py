@@ -8,12 +8,13 @@ from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.client import op
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway, gateways
+from kvstore.client.discovery.gateway_status import Gateway, gateways
 from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import GATEWAYS_TEXT
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining, last_write
 
 log = logging.getLogger("kvstore.client")
@@ -197,7 +198,7 @@ class _StatusReader:
                         "cannot follow the drain of %s, so waiting for the whole timeout; "
                         "grant read permission on %s",
                         self._instance,
-                        GATEWAYS,
+                        GATEWAYS_TEXT,
                     )
         return None
 

@@ -1,7 +1,7 @@
 """Status records published by running gateways, and a helper to wait until they apply a change."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -10,9 +10,8 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.watch.wait import wait_event
 from kvstore.types import KeyValue, Traffic, WatchCreateRequest
 from kvstore.types.health_rule import CheckResults, combine, ejections, state_of
+from kvstore.types.prefixes import GATEWAYS, GATEWAYS_TEXT
 from kvstore.types.service_health import UNCHECKED
-
-GATEWAYS: Final = "gateway/members/"
 
 
 class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -79,7 +78,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     @classmethod
     def of(cls, item: Item) -> Gateway | None:
         """Parse a status key, or return None if its value is not a gateway status."""
-        name = item.key_bytes.removeprefix(GATEWAYS.encode()).decode(errors="replace")
+        name = item.key_bytes.removeprefix(GATEWAYS).decode(errors="replace")
         try:
             return msgspec.structs.replace(item.json(cls), name=name)
         except ValueError, RecursionError:
@@ -107,7 +106,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
 
 async def gateways(transport: Failover[Any]) -> tuple[list[Gateway], int]:
     """Return the running gateway processes and the revision of the read."""
-    pages = Pages(transport, *range_of(GATEWAYS))
+    pages = Pages(transport, *range_of(GATEWAYS_TEXT))
     parsed = [Gateway.of(item) for item in await pages.all()]
     return [gateway for gateway in parsed if gateway is not None], pages.revision
 
@@ -145,7 +144,7 @@ async def wait_gateways(
     Returns:
         The gateways that are not done yet.
     """
-    start, end = range_of(GATEWAYS)
+    start, end = range_of(GATEWAYS_TEXT)
     while True:
         running, revision = await gateways(transport)
         pending = [str(gateway) for gateway in running if not is_done(gateway)]

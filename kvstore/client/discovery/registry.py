@@ -43,6 +43,7 @@ from kvstore.types import (
 )
 from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.load_options import ignored_options
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.reports import Renewal, RenewalResult
 from kvstore.types.service_drain import draining, mark_draining
 from kvstore.types.service_health import KEPT, PASSING, registered_status, select_passing
@@ -51,7 +52,6 @@ from kvstore.types.service_instance import TCP as TCP
 
 log = logging.getLogger("kvstore.client")
 
-SERVICES: Final = "services/"
 LEAVE_SECONDS: Final = 30.0
 REQUEST_SECONDS_MIN: Final = 0.1
 """The minimum timeout of a request, even after the deadline."""
@@ -206,7 +206,7 @@ async def instances(
     transport: Failover[Any], service: str, *, passing: bool = False
 ) -> list[Instance]:
     """Return the instances of a service, sorted by name."""
-    lookup = Lookup(transport, *range_of(f"{SERVICES}{_validate_name('service', service)}/"))
+    lookup = Lookup(transport, *range_of(f"{SERVICES_TEXT}{_validate_name('service', service)}/"))
     items = await lookup.select(passing=passing)
     return [Instance.of(item, lookup.statuses[item.key_bytes]) for item in items]
 
@@ -253,7 +253,7 @@ class BaseRegistration(BaseEphemeralKey):
             )
         host_port = address.rpartition("//")[2].partition("/")[0]
         name = _validate_name("instance", host_port if instance is None else instance)
-        key = f"{SERVICES}{_validate_name('service', service)}/{name}"
+        key = f"{SERVICES_TEXT}{_validate_name('service', service)}/{name}"
         encoded = msgspec.json.encode(as_stored(Instance(address=address, **details)))
         # Validate the field types, because clients in other languages must parse the value.
         msgspec.json.decode(encoded, type=Instance)

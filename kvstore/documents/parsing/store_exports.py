@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table
 from kvstore.documents.type_markers import is_marker
+from kvstore.types.prefixes import SERVICES
 from kvstore.util.quoting import escape_bytes, some_of
 
 
@@ -43,7 +44,7 @@ def _consul(records: list[Node], warn: Callable[[str], None]) -> Table:
         if key.endswith(b"/") and not value and not is_marker(key):
             folders.append(escape_bytes(key))
             continue
-        if key.startswith(b"services/"):
+        if key.startswith(SERVICES):
             instances.append(escape_bytes(key))
             continue
         entries.append(Entry(key, Scalar(value)))

@@ -43,7 +43,6 @@ from kvstore.client.discovery.drain import last_version
 from kvstore.client.discovery.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import (
-    SERVICES,
     InstanceId,
     InvalidInstance,
     ServiceInstance,
@@ -52,6 +51,7 @@ from kvstore.routes.services.instances import (
     read_instance,
 )
 from kvstore.types import KEPT_MAX, calls
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import KEEP_SECONDS, displaced_key
 from kvstore.util.text_encoding import decode_stored
 

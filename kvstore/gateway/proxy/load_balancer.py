@@ -35,7 +35,6 @@ from kvstore.gateway.proxy.trials import TrialSchedule, private_memory
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import STATUSES, Health, HealthResults
 from kvstore.routes.services.instances import (
-    SERVICES,
     InvalidInstance,
     ServiceInstance,
     accepts_requests,
@@ -53,6 +52,7 @@ from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.shared.http.write_coalescing import Batching
 from kvstore.types.load_options import ignored_options, slow_start_seconds
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_health import passing_statuses
 from kvstore.util.time_slicing import ClockBudget
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.util.error_counts import MARGIN, ErrorCount, total
 
 INTERVAL_SECONDS: Final = 0.9
@@ -156,7 +157,7 @@ class InstanceErrors:
             self._failing.pop(service, None)
         elif unusual or sum(e.settled.requests for e in instances.values()) >= 2 * published:
             self._failing[service] = {
-                f"services/{service}/{name}": (*each.settled, *each.earlier)
+                f"{SERVICES_TEXT}{service}/{name}": (*each.settled, *each.earlier)
                 for name, each in instances.items()
                 if each.settled.requests
             }

@@ -16,8 +16,9 @@ from typing import Any, Final
 import kvstore.types as t
 from kvstore.client import KvError, is_transient
 from kvstore.client.lowlevel import Failover
-from kvstore.routes.services.instances import SERVICES, ServiceInstance
+from kvstore.routes.services.instances import ServiceInstance
 from kvstore.types import calls
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 
 POLL_SECONDS: Final = 1.0
 UNSUPPORTED_POLL_SECONDS: Final = 30.0
@@ -165,7 +166,7 @@ class _Service:
 
 
 def _key(service: str, name: str) -> str:
-    return f"{SERVICES.decode()}{service}/{name}"
+    return f"{SERVICES_TEXT}{service}/{name}"
 
 
 class InstanceTraffic:

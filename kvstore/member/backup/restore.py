@@ -37,9 +37,9 @@ from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.store.apply import StateMachine, convert_to_new_cluster
 from kvstore.store.apply.new_cluster import enable_restored_auth
 from kvstore.store.mvcc.keyrange import prefix_end
-from kvstore.store.mvcc.retention import GATEWAY_STATUS
 from kvstore.store.mvcc.store import Store
 from kvstore.types import HEALTH_PREFIX, RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
+from kvstore.types.prefixes import GATEWAYS
 from raft.types import Index, SnapshotMeta, Term
 from wal.encryption import NO_KEYS, Keyring
 from wal.format import Metadata
@@ -175,7 +175,7 @@ def _mark_restore(store: Store) -> bool:
 
     Since the backup, rollouts may have been rolled back, and instances may have stopped.
     """
-    prefixes = ROLLOUTS_PREFIX, HEALTH_PREFIX, GATEWAY_STATUS
+    prefixes = ROLLOUTS_PREFIX, HEALTH_PREFIX, GATEWAYS
     if not any(store.count_keys(each, prefix_end(each)) for each in prefixes):
         return False
     store.put(RESTORED_KEY, b"", 0)

@@ -11,8 +11,9 @@ from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.status import NodeStatus
 from kvstore.store.commands import Kind
 from kvstore.types import Policy, PolicySetRequest
+from kvstore.types.prefixes import GATEWAY
 
-POLICY: Final = Policy(b"gateway/", keep_versions=100, keep_seconds=90 * 86_400)
+POLICY: Final = Policy(GATEWAY, keep_versions=100, keep_seconds=90 * 86_400)
 
 
 class GatewayHistory:

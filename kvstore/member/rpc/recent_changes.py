@@ -19,7 +19,8 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.mvcc.recent_versions import RecentVersions, Step
-from kvstore.types.health_rule import GATEWAYS, SHORT_HOSTS
+from kvstore.types.health_rule import SHORT_HOSTS
+from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 PAGE_REVISIONS_MAX: Final = 1000

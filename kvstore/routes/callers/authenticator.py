@@ -27,9 +27,8 @@ import msgspec
 from kvstore.routes.callers.api_keys import PREFIX, digest
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.claim_headers import claim_fields
-from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument
+from kvstore.routes.callers.consumer import Consumer, ConsumerDocument
 from kvstore.routes.callers.headers import Fields
-from kvstore.routes.callers.issuers import ISSUERS
 from kvstore.routes.callers.passwords import (
     PASSWORD_BYTES_MAX,
     PasswordCache,
@@ -42,6 +41,7 @@ from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks import KeySet
 from kvstore.shared.issuers.jwt import InvalidTokenError, Token, verify_token
 from kvstore.shared.issuers.public_issuers import identifies_customer, is_public
+from kvstore.types.prefixes import CONSUMERS_TEXT, ISSUERS_TEXT
 
 API_KEY: Final = b"x-api-key"
 AUTHORIZATION: Final = b"authorization"
@@ -397,10 +397,10 @@ class Authenticator:
         """
         has_consumer = (token.issuer.name, token.subject) in self._consumers
         for key, text in self._invalid.items():
-            if key.startswith(CONSUMERS):
+            if key.startswith(CONSUMERS_TEXT):
                 applies = not has_consumer and _mentions(text, token.subject)
             else:
-                is_first = ISSUERS <= key < ISSUERS + token.issuer.name
+                is_first = ISSUERS_TEXT <= key < ISSUERS_TEXT + token.issuer.name
                 applies = is_first and _mentions(text, token.issuer.issuer)
             if applies:
                 detail = f"{key} may apply to it and is invalid. Fix or delete that document."

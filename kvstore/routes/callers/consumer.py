@@ -15,8 +15,6 @@
 All fields are optional. The consumer's name is the last segment of the key.
 """
 
-from typing import Final
-
 import msgspec
 
 from kvstore.routes.callers.api_keys import ApiKey, read_keys
@@ -24,9 +22,7 @@ from kvstore.routes.callers.certificates import read_certificates
 from kvstore.routes.callers.headers import Fields, as_lines, consumer_fields
 from kvstore.routes.callers.passwords import hash_error
 from kvstore.routes.sections import Section, reading
-from kvstore.types import prefixes
-
-CONSUMERS: Final = prefixes.CONSUMERS.decode()
+from kvstore.types.prefixes import CONSUMERS_TEXT
 
 
 class Consumer(msgspec.Struct, frozen=True, gc=False):
@@ -82,7 +78,7 @@ def read_consumer(name: str, data: bytes, source: str = "") -> ConsumerDocument:
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    with reading(name, data, source or CONSUMERS + name) as document:
+    with reading(name, data, source or CONSUMERS_TEXT + name) as document:
         return _consumer(name, document)
 
 

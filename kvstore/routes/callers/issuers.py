@@ -39,10 +39,8 @@ from kvstore.shared.issuers.public_issuers import (
     identifies_customer,
     is_public,
 )
-from kvstore.types import prefixes
+from kvstore.types.prefixes import ISSUERS_TEXT
 from kvstore.util.durations import nanoseconds
-
-ISSUERS: Final = prefixes.ISSUERS.decode()
 
 LEEWAY_SECONDS_MAX: Final = 300.0
 
@@ -53,7 +51,7 @@ def read_issuer(name: str, data: bytes, source: str = "") -> Issuer | AuthServic
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    with reading(name, data, source or ISSUERS + name) as document:
+    with reading(name, data, source or ISSUERS_TEXT + name) as document:
         if is_auth_service(document):
             return read_auth_service(name, document)
         return _issuer(name, document)

@@ -3,8 +3,9 @@
 A change may keep what root has given a consumer, so that its team can still rotate its keys.
 """
 
-from kvstore.routes.callers.consumer import CONSUMERS, Consumer, ConsumerDocument
+from kvstore.routes.callers.consumer import Consumer, ConsumerDocument
 from kvstore.routes.ownership.writer import Writer
+from kvstore.types.prefixes import CONSUMERS_TEXT
 
 
 def consumer_objection(
@@ -20,7 +21,7 @@ def consumer_objection(
         return "only root may add certificates to a consumer; use keys or a password"
     team = writer.team_of(name)
     for group in new.consumer.groups:
-        is_own = writer.team_of(group) == team if team else writer.may_write(CONSUMERS + group)
+        is_own = writer.team_of(group) == team if team else writer.may_write(CONSUMERS_TEXT + group)
         if not (is_own or group in old.consumer.groups):
             prefix = team or "the same prefix as your consumers"
             return (

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from kvstore.routes.ownership.writer import Writer
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import PathPattern
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
+from kvstore.types.prefixes import ROUTES_TEXT
 from kvstore.types.teams import team_of
 
 _INTERNAL: Final = ".internal"
@@ -162,7 +162,7 @@ class RouteOwnership:
         """Return whether another route and its services are the user's, or its route's team's."""
         stored = self._routes[other]
         services = unregistrable_targets(writer, stored) if isinstance(stored, GatewayRoute) else []
-        names = services if writer.may_write(ROUTES + other) else [other, *services]
+        names = services if writer.may_write(ROUTES_TEXT + other) else [other, *services]
         return all(writer.is_same_team(route, name) for name in names)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.teams import team_of
 
 
@@ -23,7 +24,7 @@ class Writer(NamedTuple):
 
     def may_register(self, service: str) -> bool:
         """Return whether the user may write every instance of a service."""
-        name = b"services/" + service.encode()
+        name = SERVICES + service.encode()
         return self.covers(name + b"/", name + b"0")
 
     def team_of(self, name: str) -> str:

@@ -8,16 +8,15 @@ from pathlib import PurePath
 from typing import Final
 
 from kvstore.errors import ConfigError
-from kvstore.routes.callers.consumer import CONSUMERS, read_consumer
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
-from kvstore.routes.parsing.route_parser import ROUTES, read_route
-from kvstore.types import prefixes
+from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.callers.issuers import read_issuer
+from kvstore.routes.parsing.route_parser import read_route
+from kvstore.types.prefixes import CONSUMERS_TEXT, GATEWAY_TEXT, ISSUERS_TEXT, ROUTES_TEXT
 
-GATEWAY: Final = prefixes.GATEWAY.decode()
 READERS: Final[Mapping[str, Callable[[str, bytes, str], object]]] = {
-    ROUTES: read_route,
-    CONSUMERS: read_consumer,
-    ISSUERS: read_issuer,
+    ROUTES_TEXT: read_route,
+    CONSUMERS_TEXT: read_consumer,
+    ISSUERS_TEXT: read_issuer,
 }
 """The parser for each key prefix."""
 
@@ -30,8 +29,8 @@ def key_of(name: str) -> str:
     Raises:
         ValueError: The name is invalid.
     """
-    folder, slash, last = name.removeprefix(GATEWAY).rpartition("/")
-    prefix = f"{GATEWAY}{folder}/" if slash else ROUTES
+    folder, slash, last = name.removeprefix(GATEWAY_TEXT).rpartition("/")
+    prefix = f"{GATEWAY_TEXT}{folder}/" if slash else ROUTES_TEXT
     if prefix not in READERS or not last:
         kinds = ", ".join(name_of(prefix) + "NAME" for prefix in READERS)
         raise ValueError(f"invalid document name {name!r}; expected {kinds}, or NAME for a route")
@@ -40,13 +39,13 @@ def key_of(name: str) -> str:
 
 def name_of(key: str) -> str:
     """Return the command-line name for a store key."""
-    return key.removeprefix(GATEWAY)
+    return key.removeprefix(GATEWAY_TEXT)
 
 
 def key_of_file(path: PurePath) -> str:
     """Return the store key for a file, which is a route unless its directory names another type."""
-    prefix = f"{GATEWAY}{path.parent.name}/"
-    return (prefix if prefix in READERS else ROUTES) + path.stem
+    prefix = f"{GATEWAY_TEXT}{path.parent.name}/"
+    return (prefix if prefix in READERS else ROUTES_TEXT) + path.stem
 
 
 def check(key: str, data: bytes, source: str) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kvstore.client import KvError
 from kvstore.errors import ErrorKind
 from kvstore.routes.parsing.document_types import validation_error
-from kvstore.routes.parsing.route_parser import ROUTES
+from kvstore.types.prefixes import ROUTES
 
 if TYPE_CHECKING:
     from kvstore.client import Item
@@ -31,7 +31,7 @@ class Versions(Protocol):
 
 def keeps_last_valid(key: bytes) -> bool:
     """Return whether an earlier version of a document stays in effect while it is invalid."""
-    return key.startswith(ROUTES.encode())
+    return key.startswith(ROUTES)
 
 
 async def last_valid_value(db: Versions, key: bytes, revision: int = 0) -> bytes | None:

@@ -36,11 +36,9 @@ from kvstore.routes.table.policy import (
     Timeouts,
 )
 from kvstore.routes.table.routes import GatewayRoute, Rewrite, RouteTarget
-from kvstore.types import prefixes
+from kvstore.types.prefixes import ROUTES, ROUTES_TEXT
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes
-
-ROUTES: Final = prefixes.ROUTES.decode()
 
 ANYONE: Final = "anyone"
 """The ``allow`` of a route that needs no credentials."""
@@ -94,7 +92,7 @@ def read_route(name: str, data: bytes, source: str = "") -> GatewayRoute:
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    with reading(name, data, source or ROUTES + name) as document:
+    with reading(name, data, source or ROUTES_TEXT + name) as document:
         return _route(name, document)
 
 
@@ -143,7 +141,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
 
 def lacks_conditions(name: str, data: bytes) -> bool:
     """Return whether a valid route has none of ``host``, ``path`` and ``by_name``."""
-    with reading(name, data, ROUTES + name) as document:
+    with reading(name, data, ROUTES_TEXT + name) as document:
         return not any(map(document.has, ("host", "path", "by_name")))
 
 
@@ -201,8 +199,8 @@ def changed_routes(
     routes: dict[str, GatewayRoute | None] = {}
     problems = []
     for key, value in changes.items():
-        if key.startswith(ROUTES.encode()):
-            name = key[len(ROUTES) :].decode(errors="replace")
+        if key.startswith(ROUTES):
+            name = key[len(ROUTES_TEXT) :].decode(errors="replace")
             try:
                 routes[name] = None if value is None else read_route(name, value)
             except ConfigError as error:

@@ -5,18 +5,19 @@ from contextlib import suppress
 
 from kvstore.errors import ConfigError
 from kvstore.routes.callers.auth_service import AuthService, InvalidAuthService, scan_auth_services
-from kvstore.routes.callers.issuers import ISSUERS, read_issuer
+from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.shared.issuers.issuer import Issuer
+from kvstore.types.prefixes import ISSUERS, ISSUERS_TEXT
 
 
 def valid_issuers(documents: Mapping[bytes, bytes]) -> list[Issuer | AuthService]:
     """Parse the documents under ``gateway/issuers/``, and omit the invalid ones."""
     issuers = []
     for key, value in documents.items():
-        if key.startswith(ISSUERS.encode()):
+        if key.startswith(ISSUERS):
             with suppress(ConfigError):
-                name = key.decode(errors="replace").removeprefix(ISSUERS)
+                name = key.decode(errors="replace").removeprefix(ISSUERS_TEXT)
                 issuers.append(read_issuer(name, value))
     return issuers
 
@@ -31,7 +32,7 @@ def invalid_auth_services(documents: Mapping[bytes, bytes]) -> tuple[InvalidAuth
     return scan_auth_services(
         value
         for key, value in documents.items()
-        if key.startswith(ISSUERS.encode()) and validation_error(key, value)
+        if key.startswith(ISSUERS) and validation_error(key, value)
     )
 
 

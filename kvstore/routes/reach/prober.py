@@ -6,11 +6,12 @@ from typing import NamedTuple
 
 from kvstore.routes.reach.samples import Sample
 from kvstore.routes.services.catalog import KnownServices
-from kvstore.routes.services.instances import SERVICES, ServiceInstance
+from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.matchers import shown
 from kvstore.routes.table.policy import EVERY_CONSUMER, Decision, Rules
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable
+from kvstore.types.prefixes import SERVICES
 from kvstore.util.quoting import NAMES_MAX, counted, noun_with_names
 
 

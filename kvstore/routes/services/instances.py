@@ -6,13 +6,11 @@ from typing import Final, TypeGuard
 
 import msgspec
 
-from kvstore.types import prefixes
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.service_instance import TCP, parse_instance
 from kvstore.types.service_instance import WEIGHT_MAX as WEIGHT_MAX
 from kvstore.types.service_instance import ServiceInstance as ServiceInstance
 from kvstore.util.text_encoding import decode_stored
-
-SERVICES: Final = prefixes.SERVICES
 
 _REASON_CHARACTERS_MAX: Final = 300
 

@@ -13,7 +13,7 @@ from kvstore import types as t
 from kvstore.store.commands import Body, TokenRotation
 from kvstore.store.lease.lease import Lease
 from kvstore.store.mvcc.store import Store
-from kvstore.types.prefixes import SERVICES
+from kvstore.types.prefixes import GATEWAYS, SERVICES
 
 INSTANCES_MAX: Final = 10_000
 GATEWAYS_MAX: Final = 100
@@ -23,8 +23,6 @@ LEASE_KEYS_MAX: Final = 1000
 """The expiry of a lease with more keys is not noted, so it counts as a deregistration."""
 COMMANDS_MAX: Final = 256
 """The limit on deletions, and on revocations."""
-
-_GATEWAYS: Final = b"gateway/members/"
 
 
 class Expiry(NamedTuple):
@@ -84,7 +82,7 @@ class ExpiryLog:
     def on_expiry(self, store: Store, lease: Lease, keys: Sequence[bytes]) -> None:
         """Note the keys of a lease, just before its expiry deletes them."""
         for key in keys if len(keys) <= LEASE_KEYS_MAX else ():
-            if key.startswith((SERVICES, _GATEWAYS)) and (item := store.get(key)):
+            if key.startswith((SERVICES, GATEWAYS)) and (item := store.get(key)):
                 owner = self._owners.get(lease.id, "")
                 self._add(Expiry(item, store.revision + 1, store.time, lease, owner))
 
@@ -123,7 +121,7 @@ class ExpiryLog:
 
     def _add(self, expiry: Expiry) -> None:
         key = expiry.item.key
-        if key.startswith(_GATEWAYS):
+        if key.startswith(GATEWAYS):
             self.gateways.append(expiry)
             return
         if previous := self.instances.pop(key, None):

@@ -15,9 +15,9 @@ from kvstore.store.mvcc.history import version_at, versions_of, written_at
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.store.mvcc.policies import keeps_history
 from kvstore.store.mvcc.retained import PastVersion
-from kvstore.store.mvcc.retention import GATEWAY_STATUS
 from kvstore.store.mvcc.store import FIRST_REVISION, Store
 from kvstore.types import SYSTEM_PREFIX, Policy
+from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 NAMED_MAX: Final = 5
@@ -174,7 +174,7 @@ def _check_keys(
 
 def _is_lost(store: Store, key: bytes, revision: int) -> bool:
     """Return whether a key that has no version at a revision may have existed then."""
-    if revision >= store.oldest_revision or key.startswith(GATEWAY_STATUS):
+    if revision >= store.oldest_revision or key.startswith(GATEWAYS):
         return False
     # A compaction keeps the tombstones of its own revision.
     newer = store.history(key, store.oldest_revision, 1)

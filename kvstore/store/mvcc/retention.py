@@ -14,12 +14,12 @@ from kvstore.store.mvcc.policies import PolicyTable, keeps_history
 from kvstore.store.mvcc.retained import PastVersion, RetainedHistory
 from kvstore.store.mvcc.revision_log import RevisionLog, version_bytes
 from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy
+from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 FORMAT_WITHOUT_STATUS_HISTORY: Final = 5
 """The state format of 0.3.0, from which no policy retains the status of gateways."""
 
-GATEWAY_STATUS: Final = b"gateway/members/"
 _STEP: Final = 16
 """Versions handled between budget checks."""
 _SLOTS_PER_KEY: Final = 4
@@ -74,10 +74,10 @@ class Retention:
         """
         omits_status = state_format >= FORMAT_WITHOUT_STATUS_HISTORY
         if omits_status:
-            yield from self._retained.drop(GATEWAY_STATUS, budget)
+            yield from self._retained.drop(GATEWAYS, budget)
         for records in self._writes(compacted, revision):
             for record in records:
-                if omits_status and record.key.startswith(GATEWAY_STATUS):
+                if omits_status and record.key.startswith(GATEWAYS):
                     continue
                 policy = self._policies.match(record.key)
                 if policy is not None and keeps_history(policy):

@@ -6,6 +6,7 @@ from kvstore.client import Store
 from kvstore.health.models import Problem
 from kvstore.tools.doctor.service_checks import AUTH_SERVICE_DOWN_ID, VOID_ISSUER_ID
 from kvstore.types import ServiceHealthResponse
+from kvstore.types.prefixes import ISSUERS_TEXT, ROUTES_TEXT
 from kvstore.types.service_health import DOWN
 from kvstore.util.quoting import escape_text, noun_with_names
 lazy from kvstore.routes.dry_run import build_table
@@ -18,7 +19,7 @@ def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator
     Raises:
         KvError: The gateway's documents cannot be read.
     """
-    stored = {item.key_bytes: item.value for item in store.items("gateway/issuers/")}
+    stored = {item.key_bytes: item.value for item in store.items(ISSUERS_TEXT)}
     if not stored:
         return
     for name, reason in void_grants(stored).items():
@@ -30,7 +31,7 @@ def check_auth_services(store: Store, health: ServiceHealthResponse) -> Iterator
             command="kvstore gateway status",
             runbook="docs/reference/gateway.md#public-issuers",
         )
-    stored |= {item.key_bytes: item.value for item in store.items("gateway/routes/")}
+    stored |= {item.key_bytes: item.value for item in store.items(ROUTES_TEXT)}
     table = build_table(stored)
     rules = [route.policy.rules for route in table.routes.by_name.values() if route.policy.rules]
     verdicts = {each.service: each.health for each in health.services}

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from kvstore.client import Client, Store
-from kvstore.client.discovery.registry import SERVICES
 from kvstore.client.lowlevel import Lookup, is_unknown_call, run
 from kvstore.client.models import range_of
 from kvstore.errors import ErrorKind, KvError
@@ -36,6 +35,7 @@ from kvstore.tools.doctor.probe import (
 from kvstore.tools.doctor.service_checks import check_service_health, check_services
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.readers import ConfigReader, ConfigReadersRequest
 from kvstore.util.durations import format_duration
 from kvstore.version import KVSTORE_VERSION
@@ -198,8 +198,8 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
     """Check all services and their instances, if possible."""
     findings: list[Problem] = []
     with client.clone(urls) as connected, _skipping("services", skipped):
-        whole, statuses = [range_of(SERVICES)], dict[bytes, str]()
-        parts = readable_ranges(Store(connected.transport), SERVICES) or whole
+        whole, statuses = [range_of(SERVICES_TEXT)], dict[bytes, str]()
+        parts = readable_ranges(Store(connected.transport), SERVICES_TEXT) or whole
         for part in parts:
             lookup = Lookup(connected.transport, *part)
             run(lookup.with_kept())

@@ -19,6 +19,7 @@ from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.failure_report import FailureReport
 from kvstore.tools.programs.program_registration import ProgramRegistration
 from kvstore.tools.programs.registration import report_busy, without_ipv4_brackets, without_wildcard
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.service_instance import parse_instance
 
 DEREGISTER_SECONDS: Final = 3.0
@@ -186,7 +187,7 @@ class Registrar:
         registration = self._period.registration if self._period else None
         lease = registration.id if registration else 0
         # Without a route to the store, the address is still a wildcard, and names no instance yet.
-        key = "services/" + (self.name or f"{self._service}/unknown")
+        key = SERVICES_TEXT + (self.name or f"{self._service}/unknown")
         self._cancel_report()
         self._report = FailureReport(self._transport, key, lease, reason, self._log)
         self.deregister()

@@ -15,12 +15,12 @@ from jinja2.runtime import Context
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from kvstore.client import Instance, Item
-from kvstore.client.discovery.registry import SERVICES
 from kvstore.client.models import quote_key
 from kvstore.documents.values import parse_document, without_newline
 from kvstore.file_advice import why_unreadable
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.tools.programs.host_names import HostNames
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 from kvstore.types.service_health import INVALID, select_passing
 from kvstore.types.service_instance import stored_instance
 from kvstore.util.text_encoding import TextError, decode_text
@@ -195,7 +195,7 @@ class _Data:
             elif instance.status == INVALID or parsed is None:
                 log(f"skipping the invalid instance {quote_key(key)}; see 'kvstore gateway status'")
             else:
-                name = _text(key).removeprefix(SERVICES).partition("/")[0]
+                name = _text(key).removeprefix(SERVICES_TEXT).partition("/")[0]
                 fields = msgspec.structs.asdict(instance)
                 self._services.setdefault(name, []).append(
                     _Instance(**fields, host_port=parsed.address, uses_tls=bool(parsed.tls_name))
@@ -243,8 +243,8 @@ def _service_prefixes(tree: nodes.Template) -> list[bytes]:
     calls = [call for call in tree.find_all(nodes.Call) if call.node in uses and call.args]
     names = [call.args[0].value for call in calls if isinstance(call.args[0], nodes.Const)]
     if len(names) < len(uses):
-        return [SERVICES.encode()]
-    return sorted({f"{SERVICES}{name}/".encode() for name in names})
+        return [SERVICES]
+    return sorted({f"{SERVICES_TEXT}{name}/".encode() for name in names})
 
 
 def _printable(value: Any) -> Any:

@@ -8,16 +8,15 @@ from kvstore import types as t
 from kvstore.client import Client, prefix_end
 from kvstore.routes.ownership.routes import unregistrable_targets
 from kvstore.routes.ownership.writer import Writer
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.shared.issuers.public_issuers import customer_claims, void_mappings
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.auth.store import ROOT
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Result, shell_word
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import ROUTES, ROUTES_TEXT, SERVICES_TEXT
 from kvstore.util.quoting import counted, escape_text, noun_with_names
 
-_ALL_ROUTES: Final = ROUTES.encode(), prefix_end(ROUTES.encode())
+_ALL_ROUTES: Final = ROUTES, prefix_end(ROUTES)
 
 
 def route_writers(cluster: Cluster) -> Iterator[Result]:
@@ -31,7 +30,7 @@ def route_writers(cluster: Cluster) -> Iterator[Result]:
         return
     routes = cluster.table.routes.by_name
     names = sorted(routes, key=str.encode)
-    keys = [(ROUTES + name).encode() for name in names]
+    keys = [(ROUTES_TEXT + name).encode() for name in names]
     missing: dict[str, dict[str, list[str]]] = {}
     for roles in _held_together(client):
         write = _writable(each for role in roles for each in grants.get(role, ()))
@@ -65,7 +64,7 @@ def _route_writer(
     routes = sorted({name for names in routes_by_service.values() for name in names})
     granted, commands = {each.key for each in grants}, []
     for service in services:
-        prefix = f"{SERVICES}{service}/"
+        prefix = f"{SERVICES_TEXT}{service}/"
         # A grant replaces the one for the same range.
         access = "readwrite" if prefix.encode() in granted else "write"
         commands.append(

@@ -12,10 +12,10 @@ from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.errors import ErrorKind
 from kvstore.health.models import MemberHealth
 from kvstore.routes.dry_run import apply_fallbacks, build_table, document_errors
-from kvstore.routes.parsing.route_parser import ROUTES
 from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.upgrade.findings import Unchecked, shell_word
 from kvstore.types import calls
+from kvstore.types.prefixes import ROUTES_TEXT
 from kvstore.util.version_order import version_order
 from kvstore.version import KVSTORE_VERSION
 
@@ -105,7 +105,7 @@ class Cluster:
     @cached_property
     def table(self) -> RoutingTable:
         """The routes as a gateway of this release would have them, without instances."""
-        stored = dict(self.documents(ROUTES))
+        stored = dict(self.documents(ROUTES_TEXT))
         invalid = document_errors(stored)
         run(apply_fallbacks(KeyOperations(self.client.transport), stored, invalid, 0))
         return build_table(stored)

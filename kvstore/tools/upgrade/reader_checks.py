@@ -9,7 +9,7 @@ from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
 from kvstore.tools.upgrade.findings import Affected, Result, Unchecked
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import SERVICES
 from kvstore.util.quoting import escape_bytes, escape_text, noun_with_names, some_of
 
 _MARK: Final = "If it is empty on purpose, mark it as such; otherwise correct the reader's prefix"
@@ -81,7 +81,7 @@ def _requires_layers(report: t.InstanceReport) -> bool:
 
 def _is_unidentified(report: t.InstanceReport) -> bool:
     """Return whether an instance may be ``run --signal``, a template or typed settings."""
-    is_template = any(each.startswith(SERVICES.encode()) for each in report.prefixes)
+    is_template = any(each.startswith(SERVICES) for each in report.prefixes)
     return report.reload == t.RELOAD_LIVE and not (is_template or _requires_layers(report))
 
 

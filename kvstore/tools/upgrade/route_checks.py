@@ -3,16 +3,17 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from kvstore.routes.parsing.route_parser import ANYONE, ROUTES
+from kvstore.routes.parsing.route_parser import ANYONE
 from kvstore.routes.reach.inheritance import SOURCES_MAX, InheritanceSearch
 from kvstore.routes.reach.prober import Prober
 from kvstore.routes.reach.samples import Entrance, Sample
-from kvstore.routes.services.instances import SERVICES, ServiceInstance, read_instance
+from kvstore.routes.services.instances import ServiceInstance, read_instance
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import is_identity_header, shown
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Result
+from kvstore.types.prefixes import ROUTES_TEXT, SERVICES
 from kvstore.util.quoting import noun_with_names
 
 
@@ -96,7 +97,7 @@ def identity_headers(cluster: Cluster) -> Iterator[Result]:
 
 
 def _edit(cluster: Cluster, route: str) -> str:
-    return cluster.write_command("edit", (ROUTES + route).encode())
+    return cluster.write_command("edit", (ROUTES_TEXT + route).encode())
 
 
 def _shown(sample: Sample) -> str:

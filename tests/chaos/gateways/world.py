@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.client import Client, KvError, prefix_end
-from kvstore.client.discovery.gateway_status import GATEWAYS
+from kvstore.types.prefixes import GATEWAYS_TEXT
 from tests.chaos import members
 from tests.chaos.gateways.backend import SERVICE, TTL_SECONDS
 from tests.chaos.gateways.freshness import BOUND_SECONDS, QUORUM, is_stale
@@ -193,7 +193,7 @@ class World:
 
     def _are_listed(self) -> bool:
         with contextlib.suppress(KvError), Client(self.urls) as client:
-            records = client.get(GATEWAYS, prefix_end(GATEWAYS)).kvs
+            records = client.get(GATEWAYS_TEXT, prefix_end(GATEWAYS_TEXT)).kvs
             # Each key ends with the process ID.
             listed = {int(kv.key.decode().rpartition("/")[2]) for kv in records}
             return listed >= {pid for program in self.gateways for pid in program.workers()}

@@ -9,10 +9,10 @@ import msgspec
 import pytest
 
 from kvstore.client.discovery import drain
-from kvstore.client.discovery.gateway_status import GATEWAYS
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.errors import Code, KvError
 from kvstore.types import PutRequest, ServiceHealthRequest, calls
+from kvstore.types.prefixes import GATEWAYS_TEXT
 from kvstore.types.service_drain import draining, mark_draining
 from tests.support.async_adapter import AsyncAdapter
 
@@ -25,7 +25,7 @@ OTHER = "services/web/b:1"
 async def publish_status(db: Any, name: str, revision: int, requests: dict[str, int]) -> None:
     """Publish a gateway's status."""
     status = {"address": "b:80", "revisions": {"services/": revision}, "requests": requests}
-    await db.put(GATEWAYS + name, msgspec.json.encode(status))
+    await db.put(GATEWAYS_TEXT + name, msgspec.json.encode(status))
 
 
 @pytest.mark.parametrize("shell", ["threads", "asyncio"])
@@ -37,7 +37,7 @@ async def test_leave_returns_once_all_gateways_have_drained(kvstore_server, shel
         assert await instance.leave(0) == []
         marked = await db.get(KEY)
         assert marked.json() == {"address": "a:1", "zone": "x", "draining": True}
-        await db.put(f"{GATEWAYS}none", "this is no gateway")
+        await db.put(f"{GATEWAYS_TEXT}none", "this is no gateway")
         await publish_status(db, "busy", marked.revision + 9, {KEY: 1, OTHER: 1})
         await publish_status(db, "late", marked.revision, {})
         assert await instance.leave(0) == ["busy (b:80)", "late (b:80)"]

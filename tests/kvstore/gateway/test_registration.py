@@ -5,13 +5,14 @@ from itertools import chain, repeat
 
 import pytest
 
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.gateway import registration
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.testing import MemoryServer
+from kvstore.types.prefixes import GATEWAYS_TEXT
 
 pytest_plugins = ["kvstore.testing.fixtures"]
-KEY = f"{GATEWAYS}a/1"
+KEY = f"{GATEWAYS_TEXT}a/1"
 
 
 async def test_record_follows_changes_and_is_deleted_on_exit(kvstore_server, monkeypatch):
@@ -19,8 +20,8 @@ async def test_record_follows_changes_and_is_deleted_on_exit(kvstore_server, mon
     records = [Gateway(address="b:80")]
     counted: asyncio.Queue[int] = asyncio.Queue()
     async with kvstore_server.aconnect() as db, db.watch_key(KEY) as changes:
-        await db.put(f"{GATEWAYS}other/1", "{}")
-        await db.put(f"{GATEWAYS}other/2", "{}")
+        await db.put(f"{GATEWAYS_TEXT}other/1", "{}")
+        await db.put(f"{GATEWAYS_TEXT}other/2", "{}")
         member = WorkerRegistration(db, "a/1", lambda: records[-1], counted.put_nowait)
         task = asyncio.create_task(member.run())
         await member.begun.wait()
@@ -83,4 +84,4 @@ async def test_record_is_deleted_if_a_change_coincides_with_the_shutdown(
         task.cancel()
         await asyncio.wait([task], timeout=10)
         assert task.cancelled()
-        assert [each async for each in db.items(GATEWAYS)] == []
+        assert [each async for each in db.items(GATEWAYS_TEXT)] == []

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from unittest import mock
 
 from kvstore import types as t
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.gateway.proxy.dispatcher import Dispatcher
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.telemetry.request_rates import Rates
@@ -29,6 +29,7 @@ from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.types.health_check import HealthState
+from kvstore.types.prefixes import GATEWAYS_TEXT
 
 CLIENTS = 64
 CLIENT_TIMEOUT_SECONDS = 30.0
@@ -81,7 +82,7 @@ class Process:
     """One gateway process. Its recorder keeps only the totals for the rates."""
 
     def __init__(self, name: str, timers: Timers, rng: random.Random) -> None:
-        self.key = (GATEWAYS + name).encode()
+        self.key = (GATEWAYS_TEXT + name).encode()
         recorder: Any = SimpleNamespace(
             begin=bool, end=self._record, counts=SimpleNamespace(ejections={}, shed={})
         )

@@ -30,7 +30,7 @@ from kvstore.member.rpc.service import Service
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.types import SKIPPED_FORBIDDEN, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
-from kvstore.types.prefixes import ROUTES, SERVICES
+from kvstore.types.prefixes import CONSUMERS, GATEWAYS, GATEWAYS_TEXT, ISSUERS, ROUTES, SERVICES
 from kvstore.types.rows import Rest
 lazy from kvstore.client.discovery.gateway_status import Gateway
 lazy from kvstore.routes import dry_run
@@ -48,9 +48,7 @@ WAITING_MAX: Final = 8
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TOO_LARGE: Final = ErrorKind.RESPONSE_TOO_LARGE.error()
 _USE_CLI: Final = "Run 'kvstore gateway explain' instead, which does the work locally."
-_ISSUERS: Final = b"gateway/issuers/"
-_CONFIG_PREFIXES: Final = (SERVICES, ROUTES, b"gateway/consumers/", _ISSUERS)
-_MEMBERS: Final = b"gateway/members/"
+_CONFIG_PREFIXES: Final = (SERVICES, ROUTES, CONSUMERS, ISSUERS)
 
 
 class GatewayExplainRequest(Body):
@@ -202,7 +200,7 @@ class RestGateway(Handlers):
         return json_response(body)
 
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
-        stored, revision, partial, hidden = await self._stored((ROUTES, _ISSUERS), 0, caller)
+        stored, revision, partial, hidden = await self._stored((ROUTES, ISSUERS), 0, caller)
         if ROUTES in hidden:
             raise _denied("keys under gateway/routes/")
         routes = await asyncio.to_thread(dry_run.describe_routes, stored)
@@ -236,7 +234,7 @@ class RestGateway(Handlers):
         problems = await dry_run.apply_fallbacks(versions, stored, invalid_docs, revision)
         statuses = [] if query.revision else await self._running(caller)
         if statuses is None:
-            gaps.append(f"instance health is unknown without read access to {_MEMBERS.decode()}")
+            gaps.append(f"instance health is unknown without read access to {GATEWAYS_TEXT}")
         running = statuses or []
         hosts: dict[bytes, bytes] = {}
         if statuses is not None and not query.revision:
@@ -298,7 +296,7 @@ class RestGateway(Handlers):
 
     async def _running(self, caller: CallContext) -> list[Any] | None:
         """Return the running gateways' status records, or None if the caller cannot read them."""
-        request = RangeRequest(*below(_MEMBERS), limit=KEYS_MAX)
+        request = RangeRequest(*below(GATEWAYS), limit=KEYS_MAX)
         try:
             response: RangeResponse = await response_to(self._service.range, request, caller)
         except KvError as error:

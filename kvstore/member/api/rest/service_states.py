@@ -10,9 +10,9 @@ from kvstore.member.api.rest.query import Query, Syntax
 from kvstore.member.api.rest.request import RestRequest, below
 from kvstore.member.api.rest.route import Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_response, revision_of
-from kvstore.member.api.rest.services import ROOT
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.summaries import ServiceSummaries
+from kvstore.types.prefixes import SERVICES
 from kvstore.types.rows import Rest
 
 INSTANCES_MAX: Final = 2000
@@ -73,4 +73,4 @@ class RestServiceStates(Handlers):
 
 
 def _prefix(query: _ServiceQuery) -> bytes:
-    return ROOT + query.service + b"/" if query.service else ROOT
+    return SERVICES + query.service + b"/" if query.service else SERVICES

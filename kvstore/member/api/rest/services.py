@@ -55,6 +55,7 @@ from kvstore.member.api.rest.watch import EVENTS, RestWatches, after_revision
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types.health_check import from_stored
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 from kvstore.types.rows import Rest
 from kvstore.types.service_drain import (
     END_DRAIN_TTL_SECONDS,
@@ -70,7 +71,6 @@ from kvstore.types.service_instance import MARK, SELECTORS, normalized
 lazy from kvstore.member.api.rest.prometheus_targets import target_group
 
 PATH: Final = "/v1/services"
-ROOT: Final = b"services/"
 
 ATTEMPTS_MAX: Final = 10
 """Maximum attempts at a read-modify-write of an instance."""
@@ -267,7 +267,9 @@ class RestServices(Handlers):
         name, instance = _names(request.path)
         if instance or not name or query.watch or query.wait or after_revision(request, query):
             return None
-        return self._lookup(ROOT + name + b"/", _filter(query, name, lists_instances=True), query)
+        return self._lookup(
+            SERVICES + name + b"/", _filter(query, name, lists_instances=True), query
+        )
 
     @_read_route(PATH + "/{service}", Instances | list[TargetGroup], _prepare_lookup)
     async def get_service(
@@ -285,7 +287,7 @@ class RestServices(Handlers):
 
     async def _read(self, request: RestRequest, query: _ReadQuery, caller: CallContext) -> Response:
         name, instance = _names(request.path)
-        key = ROOT + name + (b"/" if name else b"") + instance
+        key = SERVICES + name + (b"/" if name else b"") + instance
         watched = Range(key) if instance else below(key)
         after = after_revision(request, query)
         lists_instances = bool(name) or "format" in query.given
@@ -319,13 +321,15 @@ class RestServices(Handlers):
 
     async def _list(self, chosen: Filter, query: _ReadQuery, caller: CallContext) -> HttpResponse:
         as_targets = "format" in query.given
-        read, is_all = await read_permitted(self._service, ROOT, caller, keys_only=not as_targets)
+        read, is_all = await read_permitted(
+            self._service, SERVICES, caller, keys_only=not as_targets
+        )
         if as_targets:
-            return self._lookup(ROOT, chosen, query).finish(read)
+            return self._lookup(SERVICES, chosen, query).finish(read)
         revision = revision_of(read)
         skipped = msgspec.UNSET if is_all else [t.SKIPPED_FORBIDDEN]
         start = opening(Services(revision=revision, skipped=skipped, services=[]))
-        return self._listings.response((ROOT,), revision, start, read.kvs, _encode_services)
+        return self._listings.response((SERVICES,), revision, start, read.kvs, _encode_services)
 
     def _lookup(self, prefix: bytes, chosen: Filter, query: _ReadQuery) -> _Lookup:
         as_targets = "format" in query.given
@@ -532,7 +536,7 @@ def _as_key(request: RestRequest) -> RestRequest:
     """Rewrite a request to target the instance's key, without a body."""
     if not all(_names(request.path)):
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE")
-    path = ROOT.decode() + request.path.removeprefix("/")
+    path = SERVICES_TEXT + request.path.removeprefix("/")
     return RestRequest(request.method, path, "", request.headers, b"")
 
 
@@ -541,7 +545,7 @@ def _instance_key(path: str) -> bytes:
     service, _, instance = decode_key(path).partition(b"/")
     if not service or not instance:
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE")
-    return ROOT + service + b"/" + instance
+    return SERVICES + service + b"/" + instance
 
 
 def _registration(value: bytes) -> Registration:
@@ -552,7 +556,7 @@ def _registration(value: bytes) -> Registration:
 
 def _instance(item: t.KeyValue, status: str | None) -> bytes:
     """Encode an ``Instance``. A value written directly to the key can be anything."""
-    service, _, instance = item.key.removeprefix(ROOT).decode("utf-8", "replace").partition("/")
+    service, _, instance = item.key.removeprefix(SERVICES).decode("utf-8", "replace").partition("/")
     fields: dict[str, Any] = {"service": service, "instance": instance}
     if item.version:
         try:
@@ -565,7 +569,7 @@ def _instance(item: t.KeyValue, status: str | None) -> bytes:
 
 
 def _encode_services(items: list[t.KeyValue]) -> Iterator[bytes]:
-    counts = Counter(item.key.removeprefix(ROOT).partition(b"/")[0] for item in items)
+    counts = Counter(item.key.removeprefix(SERVICES).partition(b"/")[0] for item in items)
     return closing(
         _json(_Service(name.decode("utf-8", "replace"), count)) for name, count in counts.items()
     )

@@ -9,7 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.store.mvcc.keyrange import prefix_end
-from kvstore.types.health_rule import GATEWAYS
+from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 type _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]

@@ -27,7 +27,7 @@ from kvstore.store.apply.failures import encode_failure
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 from kvstore.types.service_health import (
     DRAINING,
     FAILING,
@@ -41,7 +41,6 @@ SERVICE_SURPLUS_MAX: Final = 10_000
 CLUSTER_SURPLUS_MAX: Final = 100_000
 """The same for all services together. It rejects only the results for unregistered keys."""
 
-_SERVICES: Final = SERVICES.encode()
 _END: Final = prefix_end(t.HEALTH_PREFIX)
 
 
@@ -51,8 +50,8 @@ async def store_report(
     """Store a result, or renew it if it is unchanged."""
     await access.admit_current(request, caller)
     service = service_prefix(request.key)
-    if not (service.startswith(_SERVICES) and request.key.startswith(service)):
-        raise KvError(Code.INVALID_ARGUMENT, f"the key must start with {SERVICES}SERVICE/")
+    if not (service.startswith(SERVICES) and request.key.startswith(service)):
+        raise KvError(Code.INVALID_ARGUMENT, f"the key must start with {SERVICES_TEXT}SERVICE/")
     if len(request.key) > t.INSTANCE_KEY_BYTES_MAX:
         message = f"the key must have at most {t.INSTANCE_KEY_BYTES_MAX} bytes"
         raise KvError(Code.INVALID_ARGUMENT, message)
@@ -74,7 +73,7 @@ async def store_report(
     if record is None:
         _check_surplus(access.store, service, SERVICE_SURPLUS_MAX)
         if not is_registered:
-            _check_surplus(access.store, _SERVICES, CLUSTER_SURPLUS_MAX)
+            _check_surplus(access.store, SERVICES, CLUSTER_SURPLUS_MAX)
     if access.backend.machine.would_exceed(len(key) + len(value)):
         raise ErrorKind.NO_SPACE.error()
     writes = [put(key, value, lease or await access.grant(ttl)), put(t.HEALTH_PREFIX, b"", 0)]

@@ -17,8 +17,6 @@ from kvstore.member.rpc.records.departures import Departures
 from kvstore.member.rpc.records.rollouts import mod_revision
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.health_rule import (
-    GATEWAYS,
-    SERVICES,
     SHORT_HOSTS,
     CheckResults,
     Verdicts,
@@ -28,6 +26,7 @@ from kvstore.types.health_rule import (
     results_in,
     state_of,
 )
+from kvstore.types.prefixes import GATEWAYS, SERVICES
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
 from kvstore.types.service_health import (
     FAILING,
@@ -147,7 +146,7 @@ class Statuses:
     def states(self, items: Sequence[t.KeyValue]) -> list[str]:
         """Return the current state of each of some registered instances."""
         services = {service_prefix(each.key) for each in items}
-        prefix = services.pop() if len(services) == 1 else SERVICES.encode()
+        prefix = services.pop() if len(services) == 1 else SERVICES
         verdicts = self.verdicts(self._backend.machine.store.revision, prefix, prefix_end(prefix))
         return [
             state_of(verdicts.status_of(each), is_ejected=each.key in self._ejected)

@@ -33,6 +33,7 @@ from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
+from kvstore.types.prefixes import GATEWAY, ISSUERS, SERVICES
 from kvstore.types.rows import Rpc
 from kvstore.util.cycles import copy_of
 
@@ -46,8 +47,7 @@ QUICK_BYTES_MAX: Final = 16 * 1024
 """The limits of the responses with which a revert is still planned on the event loop."""
 
 _QUICK_CALLS: Final = ("batch", "config_readers", "policy_list", "policy_validate")
-_ISSUERS: Final = b"gateway/issuers/"
-_PARSED: Final = [b"gateway/", b"services/"]
+_PARSED: Final = [GATEWAY, SERVICES]
 """The prefixes whose values the checks parse."""
 
 
@@ -189,7 +189,7 @@ class MemberHost:
 
     async def hidden_issuers(self) -> dict[bytes, bytes] | None:
         """Return all issuers if the caller may write a route, which can ask an auth service."""
-        return await self.read_unauthorized(_ISSUERS) if writes_routes(self._writable) else None
+        return await self.read_unauthorized(ISSUERS) if writes_routes(self._writable) else None
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the error for a batch that is too large."""

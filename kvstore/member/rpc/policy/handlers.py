@@ -56,6 +56,7 @@ from kvstore.store.auth.delegation import ACCEPT_EVERYTHING
 from kvstore.store.auth.store import AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.types.prefixes import GATEWAY, GATEWAYS, SERVICES
 from kvstore.util.quoting import NAMES_MAX
 
 SCAN_SECONDS_MAX: Final = 60.0
@@ -69,8 +70,7 @@ CHANGE_ATTEMPTS_MAX: Final = 64
 
 TOO_BUSY: Final = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
 
-_GATEWAY: Final = b"gateway/"
-_LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
+_LEASED_PREFIXES: Final = (SERVICES, GATEWAYS)
 
 
 class KnownReaders(Protocol):
@@ -401,7 +401,7 @@ class PolicyHandlers:
     ) -> tuple[list[t.Violation], list[str]]:
         """Check a new policy against the existing values, and return violations and warnings."""
         client = (identity.user, caller.address)
-        if policy.format and not _GATEWAY.startswith(policy.prefix[: len(_GATEWAY)]):
+        if policy.format and not GATEWAY.startswith(policy.prefix[: len(GATEWAY)]):
             raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
         warnings = await self._checker.check_policy(client, policy) if checks_values(policy) else []
         table = self._backend.machine.policies

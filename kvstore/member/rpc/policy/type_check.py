@@ -25,6 +25,7 @@ from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint, current_type
+from kvstore.types.prefixes import GATEWAY
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
@@ -76,7 +77,7 @@ class TypeCheck:
         last property. This is a hot path.
         """
         store = self._applier.machine.store
-        if key[:8] == b"gateway/" or key[-1:] == b"/":
+        if key[:8] == GATEWAY or key[-1:] == b"/":
             return True
         if key in store.hints and (current_hint(store, key) or current_type(store, key)):
             return True

@@ -29,10 +29,9 @@ from kvstore.store.mvcc.hints import hint_bytes
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import request_cost
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.types.prefixes import GATEWAY, GATEWAYS
 
 type _Operation = t.PutRequest | t.DeleteRangeRequest
-_GATEWAY: Final = b"gateway/"
-_GATEWAY_STATUS: Final = b"gateway/members/"
 """Running gateways publish their status here, without messages."""
 _GENERATED_LEASE: Final = re.compile(rb"[0-9a-f]{8,16}")
 
@@ -271,7 +270,7 @@ def values_to_validate(
             continue
         key = t.real_key(operation.key)
         policy = policies.rules(key)
-        if policy is None or (policy.format and key.startswith(_GATEWAY_STATUS)):
+        if policy is None or (policy.format and key.startswith(GATEWAYS)):
             continue
         if policy.require_message and not caller.message:
             _allow_without_message(policies.match(key) or policy)
@@ -291,7 +290,7 @@ def _may_revoke(store: Store, full: t.Policy, put: t.PutRequest) -> bool:
 
     A full quota must not keep a leaked credential valid. Twice the quota still bounds the history.
     """
-    stored = store.get(put.key) if put.key.startswith(_GATEWAY) else None
+    stored = store.get(put.key) if put.key.startswith(GATEWAY) else None
     if stored is None or put.ignore_value or len(put.value) >= len(stored.value):
         return False
     return store.policies.size_of(full.prefix) < 2 * full.quota_bytes

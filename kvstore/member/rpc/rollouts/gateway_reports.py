@@ -13,7 +13,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import SERVICES_TEXT
 
 type _Count = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 type _Rate = Annotated[float, msgspec.Meta(ge=0, le=2**32)]
@@ -68,7 +68,7 @@ class GatewayReports:
         processes = self._processes
         counts = [each.errors[key] for each in processes if key in each.errors]
         service = key.split("/")[1]
-        start = f"{SERVICES}{service}/".encode()
+        start = f"{SERVICES_TEXT}{service}/".encode()
         rate = sum(each.rates[service][0] for each in processes if service in each.rates)
         per_hour = round(3600 * rate / max(store.count_keys(start, prefix_end(start)), 1))
         health = t.InstanceHealth(state, bool(processes), per_hour, source=self._source)

@@ -26,7 +26,7 @@ from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.file_access import WORKER_USERS_MAX
-from kvstore.types.health_rule import SERVICES
+from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.reports import KEPT_FILE_LENGTH_MAX, KEPT_FILES_MAX
 
 REPORTS_PER_USER_MAX: Final = 20_000
@@ -338,7 +338,7 @@ class Reports:
         if not named:
             return ""
         service, _, name = named.partition("/")
-        key = f"{SERVICES}{service}/{name or instance}"
+        key = f"{SERVICES_TEXT}{service}/{name or instance}"
         readable = read_coverage(self._access.backend.machine.auth, identity)
         return key if readable.covers(key.encode()) else ""
 

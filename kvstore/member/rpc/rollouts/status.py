@@ -30,8 +30,7 @@ from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint
-from kvstore.types.health_rule import GATEWAYS
-from kvstore.types.prefixes import ROUTES
+from kvstore.types.prefixes import GATEWAYS, ROUTES
 from kvstore.types.service_health import DRAINING, registered_status
 from kvstore.util.time_slicing import Budget, Sliced
 lazy from kvstore.routes.services.instances import ServiceInstance, read_instance

@@ -8,10 +8,11 @@ import pytest
 
 from kvstore import types as t
 from kvstore.client.discovery import drain
-from kvstore.client.discovery.gateway_status import GATEWAYS, Gateway
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.client.transport.retry import error_from_response
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import GATEWAYS_TEXT
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -67,10 +68,12 @@ async def test_drain_waits_for_requests_and_cached_records(
 async def test_own_prefix_is_enough_to_follow_a_drain(kvstore_server):
     async with kvstore_server.aconnect() as db:
         status = '{"revisions":{"services/":99},"requests":{"%s":1},"faults":{"x":"private"}}'
-        await db.put(f"{GATEWAYS}busy", status % KEY)
-        await db.put(f"{GATEWAYS}idle", status % "services/other/1")
-        await db.put(f"{GATEWAYS}late", '{"revisions":{"services/":1,"gateway/":99},"dns_ttl":5}')
-        await db.put(f"{GATEWAYS}none", "not a gateway")
+        await db.put(f"{GATEWAYS_TEXT}busy", status % KEY)
+        await db.put(f"{GATEWAYS_TEXT}idle", status % "services/other/1")
+        await db.put(
+            f"{GATEWAYS_TEXT}late", '{"revisions":{"services/":1,"gateway/":99},"dns_ttl":5}'
+        )
+        await db.put(f"{GATEWAYS_TEXT}none", "not a gateway")
         own = t.Permission(t.PermissionType.READWRITE, b"services/web/", b"services/web0")
         for name in ("root", "web"):
             await db.transport.invoke(calls.USER_ADD, t.AuthUserAddRequest(name, "secret"))
