@@ -197,7 +197,7 @@ class ClientHost:
     async def read_unauthorized(self, _prefix: bytes, /) -> None:
         """Return None: a client has only the caller's permissions."""
 
-    def adopt_stamp(self, _stamp: object, /) -> bool:
+    def adopt_stamp(self, _stamp: object, _prefix: bytes, /) -> bool:
         """Return False: only a member receives uploads."""
         return False
 

@@ -49,8 +49,8 @@ class Host(Protocol):
     async def read_unauthorized(self, prefix: bytes, /) -> Mapping[bytes, bytes] | None:
         """Return keys that the caller may not read and must not see, or None if it cannot."""
 
-    def adopt_stamp(self, stamp: Stamp, /) -> bool:
-        """Record a stamp's ID as the commit, if it is of this cluster and the caller names none."""
+    def adopt_stamp(self, stamp: Stamp, prefix: bytes, /) -> bool:
+        """Record a stamp's ID as the commit, if it applies here and the caller names none."""
 
     def check_read(self, keys: Sequence[t.PastKey], /) -> None:
         """Raise a ``KvError`` if a plan reads more keys than the host holds in memory."""

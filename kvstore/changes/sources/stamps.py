@@ -5,7 +5,6 @@ the current keys. ``kvstore apply`` has more evidence, and judges it in ``tools/
 """
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
@@ -15,18 +14,18 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
 from kvstore.changes.send import Send
 from kvstore.changes.tags import has_read
-from kvstore.documents.planning.baseline import Stamp
-from kvstore.errors import ConfigError, ErrorKind, KvError
+from kvstore.documents.planning.baseline import Stamp, can_undo
+from kvstore.errors import ErrorKind, KvError
 from kvstore.util.quoting import counted
-from kvstore.util.text_encoding import decode_text
 
 
 async def with_stamp_check(
     host: Host, request: t.ChangeRequest, source: t.DocumentSource, draft: Draft
 ) -> Draft:
     """Add the notices and the objection of a document's stamp to its plan."""
-    plan, stamp = draft.plan, _stamp_of(source)
-    if stamp is None or stamp.prefix != plan.prefix or not host.adopt_stamp(stamp):
+    plan = draft.plan
+    stamp = None if source.patch or source.stored else Stamp.find(source.document)
+    if stamp is None or not host.adopt_stamp(stamp, plan.prefix):
         return draft
     notices, objection = await check_stamp(host.send, request, stamp, plan)
     plan = plan._replace(notices=[*plan.notices, *notices])
@@ -42,8 +41,7 @@ async def check_stamp(
         return [], None
     notices = []
     if (rest := sum(each.before is None for each in plan.changes) - LOOKUPS_MAX) > 0:
-        text = f"not checking whether someone deleted {counted(rest, 'more added key')}"
-        notices.append(t.Notice.info(t.NoticeKind.UNCHECKED, text))
+        notices.append(unchecked_deletions(rest))
     replaced = _replaced_versions(send, plan, stamp.revision)
     stale = [key async for key, version in replaced if not stamp.has_seen(version)]
     if not stale:
@@ -60,11 +58,10 @@ async def check_stamp(
     )
 
 
-def _stamp_of(source: t.DocumentSource) -> Stamp | None:
-    if not (source.patch or source.stored):
-        with suppress(ConfigError):
-            return Stamp.find(decode_text(source.document, "the document"))
-    return None
+def unchecked_deletions(count: int) -> t.Notice:
+    """Return the notice for the added keys whose history was not read, because of the limit."""
+    text = f"not checking whether someone deleted {counted(count, 'more added key')}"
+    return t.Notice.info(t.NoticeKind.UNCHECKED, text)
 
 
 async def _replaced_versions(
@@ -72,8 +69,7 @@ async def _replaced_versions(
 ) -> AsyncIterator[tuple[bytes, t.KeyVersion]]:
     """Yield the version that each change undoes. For an added key, that is a later deletion."""
     for each in plan.changes:
-        # A first hint undoes nobody's change.
-        if isinstance(each.before, t.KeyVersion) and (each.changes_value or each.old_hint):
+        if isinstance(each.before, t.KeyVersion) and can_undo(each):
             yield each.key, each.before
     for key in [each.key for each in plan.changes if each.before is None][:LOOKUPS_MAX]:
         if versions := await read_versions(send, key, after):

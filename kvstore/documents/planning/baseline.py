@@ -1,4 +1,9 @@
-"""The evidence of which versions a source has seen: an export's baseline or stamp, or Git."""
+"""The evidence of which versions a source has seen: an export's baseline or stamp, or Git.
+
+The rule for stamps is here, and ``apply``, uploads and the console all use it. A stamp counts only
+for the prefix and the cluster of its export (``is_origin``). A plan is stale if one of its changes
+can undo a version (``can_undo``) that the export has not seen (``Stamp.has_seen``).
+"""
 
 import hashlib
 import json
@@ -10,7 +15,9 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.errors import ConfigError
 from kvstore.types import KeyVersion
+from kvstore.util.text_encoding import decode_text
 
 STAMP_ID: Final = "export-"
 """Begins the ID of a stamp, which distinguishes it from a commit hash."""
@@ -82,10 +89,11 @@ class Stamp(NamedTuple):
     cluster_id: int
 
     @classmethod
-    def find(cls, text: str) -> Stamp | None:
-        """Return the stamp in a file, if it has one."""
-        if match := _STAMP.search(text):
-            with suppress(ValueError):
+    def find(cls, content: bytes | str) -> Stamp | None:
+        """Return the stamp in a file, if the file is text and has one."""
+        with suppress(ConfigError, ValueError):
+            text = content if isinstance(content, str) else decode_text(content, "the file")
+            if match := _STAMP.search(text):
                 prefix = json.loads(match[2]).encode(errors="surrogateescape")
                 return cls(match[1], prefix, int(match[3]), int(match[4], 16))
         return None
@@ -99,6 +107,16 @@ class Stamp(NamedTuple):
         prefix = json.dumps(self.prefix.decode(errors="surrogateescape"))
         origin = f"{prefix} at revision {self.revision} of cluster {self.cluster_id:x}"
         return f"# stamp {self.id}: {origin}\n".encode()
+
+
+def is_origin(evidence: Baseline | Stamp, prefix: bytes, cluster_id: int) -> bool:
+    """Check whether files were exported from this prefix of this cluster."""
+    return evidence.prefix == prefix and evidence.cluster_id == cluster_id
+
+
+def can_undo(change: PlannedChange) -> bool:
+    """Check whether a change can undo someone's write. A key's first hint cannot."""
+    return change.changes_value or bool(change.old_hint)
 
 
 class SourceHistory(Protocol):

@@ -16,7 +16,7 @@ from kvstore.changes.consequences import KeyChanges, Reader, summary_of
 from kvstore.changes.plan import Plan
 from kvstore.changes.send import Send
 from kvstore.changes.sources.stamps import check_stamp
-from kvstore.documents.planning.baseline import Stamp
+from kvstore.documents.planning.baseline import Stamp, is_origin
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.json.encode import encode
@@ -89,13 +89,13 @@ async def _check_stamp(
     send: Send, request: t.ChangeRequest, stamp: Stamp, response: t.ChangeResponse
 ) -> None:
     """Reject the plan of an import that would undo the changes after its export."""
-    if stamp.prefix != response.prefix or not response.changes:
+    if not response.changes:
         return
     # The response has no header if the change was too large for the member's engine.
     header = (
-        await send(calls.RANGE, t.RangeRequest(stamp.prefix or b"\0", count_only=True))
+        await send(calls.RANGE, t.RangeRequest(response.prefix or b"\0", count_only=True))
     ).header
-    if header is None or header.cluster_id != stamp.cluster_id:
+    if header is None or not is_origin(stamp, response.prefix, header.cluster_id):
         return
     notices, error = await check_stamp(send, request, stamp, Plan.of_response(response))
     response.notices += notices

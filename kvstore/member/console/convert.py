@@ -17,7 +17,6 @@ from kvstore.errors import Code, ConfigError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
 from kvstore.member.console.static_files import GUARDS
-from kvstore.util.text_encoding import decode_text
 lazy from kvstore.documents.lookalikes import apparent_type
 lazy from kvstore.documents.parsing.key_file import Document, write_document
 lazy from kvstore.documents.parsing.reader import (
@@ -134,7 +133,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         if default is None:
             raise
         file = read(prefix=default)
-    document, stamp = file.document, Stamp.find(decode_text(body, name))
+    document, stamp = file.document, Stamp.find(body)
     keys = _ParsedKeys(
         prefix=document.prefix,
         keys=list(document.values.items()),

@@ -11,12 +11,13 @@ from typing import Final, NamedTuple
 import kvstore.types as t
 from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
+from kvstore.changes.sources.stamps import unchecked_deletions
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
-from kvstore.documents.planning.baseline import STAMP_ID, SourceHistory
+from kvstore.documents.planning.baseline import STAMP_ID, SourceHistory, can_undo
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import DIRTY, SourceKeys
-from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _EMERGENCY_MARK: Final = "[emergency] "
 """Members put this before the message of an emergency change."""
@@ -92,8 +93,7 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
                 t.Notice.warning(t.NoticeKind.PLAN, f"{undone}, and this plan undoes that")
             )
     if rest := len(added) - len(histories):
-        text = f"not checking whether someone deleted {counted(rest, 'more added key')}"
-        notices.append(t.Notice.info(t.NoticeKind.UNCHECKED, text))
+        notices.append(unchecked_deletions(rest))
     unique = {each.text: each for each in notices}.values()
     return Drift([*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
 
@@ -102,8 +102,7 @@ def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:
     """Return the changes that may undo something that the source's baseline lacks."""
     retyped = plan.retyped()
     changes = [each for each in plan.changes if not each.is_marker or each.subject in retyped]
-    # A first hint undoes nobody's change.
-    changes = [each for each in changes if each.changes_value or each.is_marker or each.old_hint]
+    changes = [each for each in changes if each.is_marker or can_undo(each)]
     return [each for each in changes if not (source.baseline and source.baseline.has_seen(each))]
 
 

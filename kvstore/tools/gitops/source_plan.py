@@ -18,6 +18,7 @@ from kvstore.changes.send import send_batch
 from kvstore.changes.sources.keys import keys_source
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
+from kvstore.documents.planning.baseline import is_origin
 from kvstore.documents.planning.changes import batch_of
 from kvstore.documents.planning.safeguards import ignored_files
 from kvstore.documents.planning.source import SourceKeys
@@ -184,7 +185,7 @@ def _without_foreign_origin(
         return source
     # The engine has no header if it runs in this process.
     header = preview.header or read_header(store, source.prefix)
-    if (origin.prefix, origin.cluster_id) != (source.prefix, header.cluster_id):
+    if not is_origin(origin, source.prefix, header.cluster_id):
         return source._replace(baseline=None, stamp=None)
     return source
 

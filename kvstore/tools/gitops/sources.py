@@ -21,7 +21,6 @@ from kvstore.tools.gitops.file_history import FileHistory
 from kvstore.tools.gitops.git import GitError, Repository
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.util.quoting import some_of
-from kvstore.util.text_encoding import decode_text
 
 HEAD: Final = "HEAD"
 
@@ -157,11 +156,13 @@ def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> So
             if commit.is_modified():
                 return keys._replace(commit=commit.id + DIRTY)
             return keys._replace(commit=commit.id, subject=commit.subject)
-    if isinstance(snapshot.content, bytes) and not snapshot.work_tree.is_in_unreadable_repository():
-        with suppress(ConfigError):
-            if stamp := Stamp.find(decode_text(snapshot.content, snapshot.label)):
-                # A baseline describes an earlier export to this path.
-                return keys._replace(stamp=stamp, commit=stamp.id, baseline=None)
+    if (
+        isinstance(snapshot.content, bytes)
+        and not snapshot.work_tree.is_in_unreadable_repository()
+        and (stamp := Stamp.find(snapshot.content))
+    ):
+        # A baseline describes an earlier export to this path.
+        return keys._replace(stamp=stamp, commit=stamp.id, baseline=None)
     return keys
 
 

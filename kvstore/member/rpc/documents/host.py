@@ -14,7 +14,7 @@ from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.sources.revert import revert_read
 from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
-from kvstore.documents.planning.baseline import Stamp
+from kvstore.documents.planning.baseline import Stamp, is_origin
 from kvstore.documents.planning.changes import OPERATION_BYTES
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
@@ -239,9 +239,9 @@ class MemberHost:
         stored = await on_loop(partial(self._parts.access.read, request))
         return {each.key: each.value for each in stored.kvs}
 
-    def adopt_stamp(self, stamp: Stamp) -> bool:
-        """Record a stamp's ID as the commit, if it is of this cluster and the caller names none."""
-        is_own = stamp.cluster_id == self._backend.cluster_id
+    def adopt_stamp(self, stamp: Stamp, prefix: bytes) -> bool:
+        """Record a stamp's ID as the commit, if it applies here and the caller names none."""
+        is_own = is_origin(stamp, prefix, self._backend.cluster_id)
         if is_own and not self._caller.commit:
             self._caller = replace(self._caller, commit=stamp.id)
         return is_own and self._caller.commit == stamp.id
