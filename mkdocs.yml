@@ -112,6 +112,7 @@ nav:
           - Configuration: docs/reference/configuration.md
           - Limits: docs/reference/limits.md
           - REST API: docs/reference/rest.md
+          - docs/reference/errors.md
           - Agent: docs/reference/agent.md
           - etcd API: docs/reference/api.md
           - Metrics: docs/reference/metrics.md

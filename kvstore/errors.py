@@ -27,7 +27,9 @@ __all__ = [
     "StateError",
     "UnknownOutcomeError",
     "UnsupportedStateError",
+    "error_of_reason",
     "is_unconfirmed_rejection",
+    "plain_kind",
 ]
 
 
@@ -311,6 +313,7 @@ class ErrorKind(enum.Enum):
         Code.FAILED_PRECONDITION,
         "kvstore: the change has a side effect on access",
     )
+    NO_SUCH_KEY = (Code.NOT_FOUND, "there is no such key")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
@@ -364,6 +367,21 @@ class ErrorKind(enum.Enum):
     LEASE_IN_ROLLOUT = Code.FAILED_PRECONDITION
     INVALID_SOURCE = Code.INVALID_ARGUMENT
     CONTENDED = Code.ABORTED
+    INVALID_PREFIX = Code.INVALID_ARGUMENT
+    INVALID_TARGET = Code.FAILED_PRECONDITION
+    TARGET_EXISTS = Code.FAILED_PRECONDITION
+    SOURCE_NOT_FOUND = Code.FAILED_PRECONDITION
+    INCOMPLETE_SOURCE = Code.FAILED_PRECONDITION
+    MISSING_VALUES = Code.FAILED_PRECONDITION
+    MISSING_LAYER = Code.FAILED_PRECONDITION
+    NOT_A_DOCUMENT = Code.FAILED_PRECONDITION
+    AMBIGUOUS_UNDO = Code.FAILED_PRECONDITION
+    CANNOT_REVERT = Code.FAILED_PRECONDITION
+    CANNOT_MERGE = Code.FAILED_PRECONDITION
+    LITERAL_WILDCARD = Code.FAILED_PRECONDITION
+    NOT_RETAINED = Code.OUT_OF_RANGE
+    MESSAGE_TOO_LARGE = Code.RESOURCE_EXHAUSTED
+    TOO_MANY_VALUES = Code.INVALID_ARGUMENT
 
     def error(self) -> KvError:
         """Create an exception of this kind. Instances carry tracebacks, so they are not shared."""
@@ -385,7 +403,7 @@ class ErrorKind(enum.Enum):
 
 
 GENERAL_KINDS: Final = frozendict(
-    {code: code.name.lower() for code in Code}
+    {code: code.name.lower() for code in Code if code is not Code.OK}
     # The names of these codes belong to etcd's errors in ``ErrorKind``.
     | {
         Code.CANCELED: "interrupted",
@@ -394,18 +412,49 @@ GENERAL_KINDS: Final = frozendict(
     }
 )
 """The kind of an error that has no ``ErrorKind``."""
-_BY_MESSAGE: Final = frozendict({(k.code, k.message): k.label for k in ErrorKind if k.message})
-_MESSAGE_PARTS_MAX: Final = 1 + max(kind.message.count(": ") for kind in ErrorKind)
+_BY_MESSAGE: Final = frozendict({kind.message: kind for kind in ErrorKind if kind.message})
+_MESSAGE_PARTS_MAX: Final = 1 + max(message.count(": ") for message in _BY_MESSAGE)
+_BY_BEGINNING: Final = frozendict(
+    {
+        "grpc: received message larger than": ErrorKind.MESSAGE_TOO_LARGE,
+        "grpc: received message after decompression larger than": ErrorKind.MESSAGE_TOO_LARGE,
+        "kvstore: more than ": ErrorKind.TOO_MANY_VALUES,
+        "kvstore: the requested revision has been compacted": ErrorKind.NOT_RETAINED,
+        "nothing was written: there are too many other writes": ErrorKind.CONTENDED,
+    }
+)
+"""The kinds without a common message that reach a client as an error, and not as a rejection."""
 
 
 def _kind_of(code: Code, message: str) -> str:
-    """Return the kind of an error that came without one, as all errors of etcd's APIs do."""
-    parts = message.split(": ", _MESSAGE_PARTS_MAX)[:_MESSAGE_PARTS_MAX]
-    while parts:
-        if kind := _BY_MESSAGE.get((code, ": ".join(parts))):
-            return kind
-        parts.pop()
+    """Return the kind of an error that came without one, as all errors of etcd's APIs do.
+
+    The code may differ from the kind's: locks and elections replace it with Unknown, and etcd's
+    versions use different codes for some messages.
+    """
+    if kind := _BY_MESSAGE.get(message):
+        return kind.label
+    parts = message.split(": ", _MESSAGE_PARTS_MAX)
+    for count in range(len(parts) - 1, 0, -1):
+        kind = _BY_MESSAGE.get(": ".join(parts[:count]))
+        if kind and code in (kind.code, Code.UNKNOWN):
+            return kind.label
+    for beginning, kind in _BY_BEGINNING.items():
+        if code == kind.code and message.startswith(beginning):
+            return kind.label
     return GENERAL_KINDS.get(code, "unknown")
+
+
+def plain_kind(error: KvError) -> ErrorKind | None:
+    """Return the kind of an error whose message has no details, so that general advice fits it."""
+    return _BY_MESSAGE.get(error.message)
+
+
+def error_of_reason(reason: str, default: Code) -> KvError:
+    """Decode a watch's cancel reason, a formatted gRPC error. An unknown one gets ``default``."""
+    message = reason.rpartition(" desc = ")[2]
+    kind = _BY_MESSAGE.get(message)
+    return kind.error() if kind else KvError(default, message)
 
 
 class RenamedError(KvError):

@@ -152,7 +152,7 @@ class Cluster:
                 if is_denied(error):
                     is_valid = error.code == Code.PERMISSION_DENIED
                     permitted -= {p for p in permitted if keys.start.startswith(p) or not is_valid}
-                if error != ErrorKind.RESPONSE_TOO_LARGE.error() or request.limit == 1:
+                if not ErrorKind.RESPONSE_TOO_LARGE.matches(error) or request.limit == 1:
                     raise
                 request.limit //= 10
                 continue

@@ -134,7 +134,10 @@ def _error(rejection: t.Rejection, response: t.ChangeResponse, rollout_advice: s
             keys = (change.key for change in response.changes)
             Policies(response.policies).check_direct(keys, rollout_advice)
         except KvError as advised:
-            return RejectedError(t.Rejection(advised.code, advised.message, advised.hint), response)
+            return RejectedError(
+                t.Rejection(advised.code, advised.message, advised.hint, kind=advised.kind),
+                response,
+            )
     return error
 
 

@@ -4,8 +4,13 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes, some_of
 
-_TOO_LARGE = (ErrorKind.TOO_MANY_OPS, ErrorKind.REQUEST_TOO_LARGE, ErrorKind.RESPONSE_TOO_LARGE)
-_TOO_LARGE_TO_RECEIVE = ("grpc: received message larger than", "kvstore: more than")
+_TOO_LARGE = (
+    ErrorKind.TOO_MANY_OPS,
+    ErrorKind.REQUEST_TOO_LARGE,
+    ErrorKind.RESPONSE_TOO_LARGE,
+    ErrorKind.MESSAGE_TOO_LARGE,
+    ErrorKind.TOO_MANY_VALUES,
+)
 
 
 class ChangeConflictError(KvError):
@@ -56,5 +61,4 @@ def some_keys(keys: list[bytes]) -> str:
 
 def is_too_large(error: KvError) -> bool:
     """Check whether a request was rejected for its size or its number of operations."""
-    is_known = any(kind.matches(error) for kind in _TOO_LARGE)
-    return is_known or error.message.startswith(_TOO_LARGE_TO_RECEIVE)
+    return any(kind.matches(error) for kind in _TOO_LARGE)

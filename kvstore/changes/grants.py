@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.changes.send import Send
 from kvstore.client.neighbors import check_neighbors
 from kvstore.documents.keys import completed_prefix
-from kvstore.errors import Code, KvError
+from kvstore.errors import ErrorKind
 from kvstore.types import calls
 from kvstore.types.prefixes import prefix_end
 from kvstore.util.quoting import escape_bytes
@@ -37,8 +37,7 @@ async def check_grant(send: Send, permission: t.Permission, *, force: str) -> No
     if b"*" in key:
         covered = t.RangeRequest(key, permission.range_end, count_only=True)
         if not (await send(calls.RANGE, covered)).count:
-            raise KvError(
-                Code.FAILED_PRECONDITION,
+            raise ErrorKind.LITERAL_WILDCARD.detailed(
                 f"the * in '{escape_bytes(key)}' is not a wildcard, and no key has a literal * "
                 f"there: use the prefix '{escape_bytes(suggested_prefix(key))}', "
                 f"or {force} if that is intended",

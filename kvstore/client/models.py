@@ -220,7 +220,7 @@ class Pages:
         try:
             page = await self._read(request)
         except KvError as error:
-            if error != ErrorKind.RESPONSE_TOO_LARGE.error() or self._limit == 1:
+            if not ErrorKind.RESPONSE_TOO_LARGE.matches(error) or self._limit == 1:
                 raise
             self._limit = max(self._limit // 10, 1)
             return

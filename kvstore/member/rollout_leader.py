@@ -43,7 +43,7 @@ IDLE_FACTOR: Final = 10
 IDLE_SECONDS_MAX: Final = 5.0
 
 _END: Final = prefix_end(ROLLOUTS)
-_RESTARTS: Final = (ErrorKind.ROLLOUT_DRIVEN.error(), ErrorKind.COMPACTED.error())
+_RESTARTS: Final = (ErrorKind.ROLLOUT_DRIVEN.label, ErrorKind.COMPACTED.label)
 
 
 class LeaderRollouts:
@@ -143,7 +143,7 @@ class LeaderRollouts:
         try:
             ended = await Driver(api, rollout, check, say, say).drive()
         except KvError as error:
-            if not is_transient(error) and error not in _RESTARTS:
+            if not is_transient(error) and error.kind not in _RESTARTS:
                 # Nobody is watching, so a rollout must not stay on its canaries unnoticed.
                 reason = f"the leader could not continue: {error.message}"
                 with contextlib.suppress(KvError):

@@ -61,7 +61,7 @@ async def after_takeover[T](
         try:
             return await call()
         except KvError as error:
-            if error != ErrorKind.ROLLOUT_DRIVEN.error() or left <= 0:
+            if not ErrorKind.ROLLOUT_DRIVEN.matches(error) or left <= 0:
                 raise
         if not is_waiting:
             say("waiting for the lease of the previous command to expire")

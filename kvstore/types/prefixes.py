@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import ErrorKind
 from kvstore.types.base import OPEN_END
 from kvstore.types.kv import DeleteRangeRequest, RequestOp
 
@@ -59,10 +59,9 @@ def check_all_keys(prefix: bytes, *, all_keys: bool, spelling: str) -> None:
     """
     if all_keys and prefix:
         message = f"{spelling} selects all keys: omit either it or the prefix"
-        raise KvError(Code.INVALID_ARGUMENT, message)
+        raise ErrorKind.INVALID_PREFIX.detailed(message)
     if not all_keys and not prefix:
-        raise KvError(
-            Code.INVALID_ARGUMENT,
+        raise ErrorKind.INVALID_PREFIX.detailed(
             "the prefix is empty, which would select all keys: name a prefix, "
             f"or use {spelling} if you mean all keys",
         )

@@ -140,7 +140,7 @@ class Response:
     @property
     def error(self):
         body = self.json
-        assert set(body) - {"title", "detail", "details"} == {"error", "message", "code"}
+        assert set(body) - {"kind", "title", "detail", "details"} == {"error", "message", "code"}
         return self.status, body["code"], body["message"]
 
 

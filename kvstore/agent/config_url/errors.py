@@ -4,7 +4,7 @@ import encodings.unicode_escape  # noqa: F401 - its first use may find no free f
 
 import msgspec
 
-from kvstore.errors import Code
+from kvstore.errors import GENERAL_KINDS, Code
 
 
 class _Message(msgspec.Struct):
@@ -15,7 +15,9 @@ def error_body(code: Code, message: str, advice: str, title: str = "") -> bytes:
     """Encode an error. The title defaults to the name of the code."""
     title = title or code.name.replace("_", " ").capitalize()
     fields = {"error": message, "message": message, "code": int(code)}
-    return msgspec.json.encode(fields | {"title": title, "detail": advice})
+    return msgspec.json.encode(
+        fields | {"kind": GENERAL_KINDS[code], "title": title, "detail": advice}
+    )
 
 
 def message_of(body: bytes) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, how_to_unmask, some_keys
+from kvstore.changes.errors import ChangeConflictError, conflict, how_to_unmask, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
@@ -131,9 +131,11 @@ def _hint_for(new: bytes, old: bytes, text: str) -> str:
 
 def _not_found(source: bytes, copy: t.CopySource) -> KvError:
     if copy.is_folder:
-        return ChangeConflictError(f"no key begins with {escape_bytes(source)}")
+        return conflict(ErrorKind.SOURCE_NOT_FOUND, f"no key begins with {escape_bytes(source)}")
     name = escape_bytes(source)
-    return ChangeConflictError(f"there is no key {name}; for the keys under it, add --prefix")
+    return conflict(
+        ErrorKind.SOURCE_NOT_FOUND, f"there is no key {name}; for the keys under it, add --prefix"
+    )
 
 
 def _check(
@@ -141,18 +143,21 @@ def _check(
 ) -> None:
     assert request.copy is not None, "the source is a copy"
     if any(key.startswith(t.SYSTEM_PREFIX) for pair in names.items() for key in pair):
-        raise ChangeConflictError(f"the keys under {t.SYSTEM_PREFIX.decode()} are reserved")
+        raise conflict(
+            ErrorKind.INVALID_TARGET, f"the keys under {t.SYSTEM_PREFIX.decode()} are reserved"
+        )
     if both := [key for key in names.values() if key in names]:
         problem = f"{some_keys(both)} would be both a source and a target; use another name"
-        raise ChangeConflictError(problem)
+        raise conflict(ErrorKind.INVALID_TARGET, problem)
     existing = [key for key in names.values() if key in targets.items]
     if existing and not request.copy.overwrite:
         problem = f"nothing was written: replacing {some_keys(existing)} requires --overwrite"
-        raise ChangeConflictError(problem)
+        raise conflict(ErrorKind.TARGET_EXISTS, problem)
     is_secret = policies.is_secret
     exposed = [key for key, new in names.items() if is_secret(key) and not is_secret(new)]
     if exposed and not request.unmask:
         raise ChangeConflictError(
             f"nothing was written: {some_keys(exposed)} would not be secret under the new name; "
-            f"give the target a secret policy first, or {how_to_unmask(request)}"
+            f"give the target a secret policy first, or {how_to_unmask(request)}",
+            ErrorKind.UNMASKS_SECRET,
         )

@@ -30,7 +30,7 @@ from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
 from kvstore.documents.properties import dotted_key, dotted_prefixes, property_of
 from kvstore.documents.whole_file import is_whole_file
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import TextError, decode_text
 
@@ -47,9 +47,9 @@ def check_prefix(prefix: bytes) -> None:
     """Raise a ``KvError`` unless a prefix can hold a document."""
     if t.SYSTEM_PREFIX.startswith(prefix) or prefix.startswith(t.SYSTEM_PREFIX):
         message = f"the prefix must not be empty or cover {t.SYSTEM_PREFIX.decode()}"
-        raise KvError(Code.INVALID_ARGUMENT, f"{message}; use one such as config/shop/")
+        raise ErrorKind.INVALID_PREFIX.detailed(f"{message}; use one such as config/shop/")
     if problem := t.Reporter([prefix]).problem():
-        raise KvError(Code.INVALID_ARGUMENT, problem)
+        raise ErrorKind.INVALID_PREFIX.detailed(problem)
 
 
 def check_format(name: str, formats: Sequence[str]) -> None:

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.errors import ChangeConflictError, contended, some_keys
+from kvstore.changes.errors import conflict, contended, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity, describe
@@ -11,7 +11,7 @@ from kvstore.changes.sources.undo import changes_of
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.planning.kept_secrets import is_own_secret
 from kvstore.documents.type_markers import subject_of
-from kvstore.errors import Code, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text
@@ -28,7 +28,7 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
         KvError: There is none, or undoing it may not be what the caller means.
     """
     if not name:
-        raise KvError(Code.INVALID_ARGUMENT, "the prefix is empty; use one such as config/shop/")
+        raise ErrorKind.INVALID_PREFIX.detailed("the prefix is empty; use one such as config/shop/")
     prefix = completed_prefix(name)
     last, is_key = await _latest(host, prefix, is_key=False), False
     if last is None and prefix != name:
@@ -36,10 +36,12 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
         last = await _latest(host, prefix, is_key=True)
     # The newest change is then the rollout, and not the last one that was stored.
     for rollout in (await PrefixActivity.read(host.send, prefix)).rollouts:
-        raise ChangeConflictError(f"nothing was undone: {describe(rollout)}")
+        raise conflict(ErrorKind.ROLLOUT_IN_PROGRESS, f"nothing was undone: {describe(rollout)}")
     if last is None:
         advice = f"; to undo a revision, use 'kvstore revert {int(name)}'" if name.isdigit() else ""
-        raise ChangeConflictError(f"no change of {escape_bytes(name)} is known{advice}")
+        raise conflict(
+            ErrorKind.SOURCE_NOT_FOUND, f"no change of {escape_bytes(name)} is known{advice}"
+        )
 
     keys = [subject_of(each.key) for each in await changes_of(host, last.revision)]
     # After a compaction, a later deletion may be unknown.
@@ -88,7 +90,8 @@ def _described(version: t.KeyVersion) -> str:
 
 
 def _ambiguous(last: t.KeyVersion, problem: str) -> KvError:
-    return ChangeConflictError(
+    return conflict(
+        ErrorKind.AMBIGUOUS_UNDO,
         f"nothing was undone: {_described(last)} {problem}; to undo all of it, use "
-        f"'kvstore revert {last.revision}'"
+        f"'kvstore revert {last.revision}'",
     )

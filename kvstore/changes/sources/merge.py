@@ -5,7 +5,7 @@ no change. Each change then moves onto the current keys.
 """
 
 from kvstore import types as t
-from kvstore.changes.errors import ChangeConflictError
+from kvstore.changes.errors import conflict
 from kvstore.changes.host import Host
 from kvstore.changes.reads import read_state
 from kvstore.documents.editing.stored import document_keys, stored_tree
@@ -26,9 +26,10 @@ async def read_base(host: Host, prefix: bytes, revision: int) -> Listing:
     except KvError as error:
         if error.code is not Code.OUT_OF_RANGE or ErrorKind.FUTURE_REVISION.matches(error):
             raise
-    raise ChangeConflictError(
+    raise conflict(
+        ErrorKind.CANNOT_MERGE,
         f"the document has changed, and cannot be merged because revision {revision} was "
-        "compacted; read it again, and repeat the edit"
+        "compacted; read it again, and repeat the edit",
     )
 
 

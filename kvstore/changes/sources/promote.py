@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, some_keys
+from kvstore.changes.errors import conflict, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.layout import is_own_layer, local_layer, secrets_layer
 from kvstore.changes.plan import Plan
@@ -30,7 +30,7 @@ from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.documents.properties import property_of
 from kvstore.documents.values import ParseError, parse_document
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.util.quoting import counted, escape_bytes
 
 type _Names = dict[bytes, bytes]
@@ -70,13 +70,15 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
     listing, stores_hints = await read_listing(host, prefix)
     promoted, _ = await read_listing(host, origin, promote.revision or listing.revision)
     if promoted.warnings:
-        raise ChangeConflictError(f"nothing was written: {promoted.warnings[0]}")
+        raise conflict(ErrorKind.INCOMPLETE_SOURCE, f"nothing was written: {promoted.warnings[0]}")
     policies = await Policies.read(host.send, prefix)
     source = await _read(host, origin, promoted, await Policies.read(host.send, origin))
     target = await _read(host, prefix, listing, policies)
     _, values, hints = source.configuration
     if values.keys() <= source.leased:
-        raise ChangeConflictError(f"there are no keys to promote under {escape_bytes(origin)}")
+        raise conflict(
+            ErrorKind.SOURCE_NOT_FOUND, f"there are no keys to promote under {escape_bytes(origin)}"
+        )
 
     own = source.own | target.own
     own |= {property_of(name): name for name in values if policies.is_secret(prefix + name)}
@@ -117,7 +119,7 @@ def _check_folders(source: bytes, target: bytes) -> None:
         )
     else:
         return
-    raise KvError(Code.INVALID_ARGUMENT, problem)
+    raise ErrorKind.INVALID_PREFIX.detailed(problem)
 
 
 async def _read(host: Host, prefix: bytes, listing: Listing, policies: Policies) -> _Environment:
@@ -187,11 +189,12 @@ def _check_present(target: bytes, missing: list[bytes]) -> None:
     places = f"under {escape_bytes(local_layer(target))}"
     if (secrets := secrets_layer(target)) is not None:
         places += f", or a secret under {escape_bytes(secrets)}"
-    raise ChangeConflictError(
+    raise conflict(
+        ErrorKind.MISSING_VALUES,
         f"nothing was written: the target has no value for {some_keys(sorted(missing))}, and "
         f"secrets and an environment's own values are never promoted. Store each {places}. If the "
         "target does not need one, pass --allow-missing NAME, or 'allow_missing' over REST and in "
-        "Python"
+        "Python",
     )
 
 
@@ -215,9 +218,10 @@ async def _check_hidden_secrets(
         present.update(target.present)
     missing = [name for it, name in source.secrets.items() if not (it in present or it in allowed)]
     if missing and source.is_hidden:
-        raise ChangeConflictError(
+        raise conflict(
+            ErrorKind.MISSING_VALUES,
             f"nothing was written: the target lacks {counted(len(missing), 'secret')} that the "
-            "source has; to see the names, repeat this as a user who may read the secrets"
+            "source has; to see the names, repeat this as a user who may read the secrets",
         )
     _check_present(prefix, missing)
 

@@ -22,7 +22,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.kept_secrets import is_own_secret, kept_notices
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, restored_hint
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 from kvstore.util.quoting import escape_bytes
@@ -58,12 +58,12 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
         past = t.PrefixStateRequest(prefix, source.revision, source.time, limit=1, for_revert=True)
         if not (await host.send(calls.PREFIX_STATE, past)).keys:
             if state.keys:
-                raise KvError(Code.FAILED_PRECONDITION, _EMPTY_PAST)
+                raise ErrorKind.SOURCE_NOT_FOUND.detailed(_EMPTY_PAST)
             prefix = request.prefix
             state = await read_state(host, replace(read, prefix=prefix))
             state.keys = _only_key(prefix, state.keys)
             if any(each.past is None for each in state.keys):
-                raise KvError(Code.FAILED_PRECONDITION, _EMPTY_PAST)
+                raise ErrorKind.SOURCE_NOT_FOUND.detailed(_EMPTY_PAST)
     leased = {each.key for each in state.keys if each.follows_lease}
     changes = [restoring(e.key, e.current, e.past) for e in state.keys if e.key not in leased]
     notices = list(map(_warning, state.warnings))
@@ -104,8 +104,7 @@ def _only_key(name: bytes, keys: list[t.PastKey]) -> list[t.PastKey]:
     """Select the key of a name that is no folder. It never stands for the keys that extend it."""
     exact = [each for each in keys if each.key == name]
     if keys and not exact:
-        raise KvError(
-            Code.FAILED_PRECONDITION,
+        raise ErrorKind.SOURCE_NOT_FOUND.detailed(
             f"there is no folder {escape_bytes(completed_prefix(name))}, and the prefix does not "
             f"cover {some_keys([each.key for each in keys])}; revert each of those by its name",
         )
@@ -125,8 +124,7 @@ async def plan_restore(host: Host, request: t.ChangeRequest, source: t.RevertSou
         prefix, keys = request.prefix, _only_key(request.prefix, source.backup)
     saved = Listing.of(t.PrefixStateResponse(keys=keys))
     if all(item.lease for item in saved.items.values()):
-        raise KvError(
-            Code.FAILED_PRECONDITION,
+        raise ErrorKind.SOURCE_NOT_FOUND.detailed(
             f"the backup has only leased keys under '{escape_bytes(prefix)}', which are not "
             "restored; 'kvstore export --from-backup' reads them",
         )

@@ -2,7 +2,7 @@
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, is_too_large, some_keys
+from kvstore.changes.errors import conflict, is_too_large, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
@@ -112,4 +112,4 @@ def _value(version: t.KeyVersion | None) -> bytes | None:
 
 
 def _impossible(revision: int, reason: str) -> KvError:
-    return ChangeConflictError(f"cannot revert revision {revision}: {reason}")
+    return conflict(ErrorKind.CANNOT_REVERT, f"cannot revert revision {revision}: {reason}")

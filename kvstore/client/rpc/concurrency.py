@@ -28,7 +28,7 @@ from kvstore.types.rows import Rpc
 OBSERVE_IDLE_SECONDS: Final = 30.0
 RECHECK_SECONDS: Final = 1.0
 _NO_QUORUM: Final = frozenset(
-    kind.message for kind in (ErrorKind.NO_LEADER, ErrorKind.LEADER_CHANGED, ErrorKind.TIMEOUT)
+    kind.label for kind in (ErrorKind.NO_LEADER, ErrorKind.LEADER_CHANGED, ErrorKind.TIMEOUT)
 )
 
 
@@ -116,8 +116,7 @@ class ConcurrencyMethods(ClientMethods):
                 # The election may have no leader yet, or the member may be down.
                 failures = 0
             except KvError as error:
-                # Elections report every error with the code Unknown.
-                lacks_quorum = error.message in _NO_QUORUM
+                lacks_quorum = error.kind in _NO_QUORUM
                 failures = 0 if lacks_quorum else failures + 1
                 is_late = failures * PAUSE_SECONDS_MAX > transport.timeout_seconds
                 if is_late or not (lacks_quorum or error.retryable):

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from kvstore.client.transport.error_text import names_certificate_alert
-from kvstore.errors import RETRYABLE, Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.errors import RETRYABLE, Code, ErrorKind, KvError, UnknownOutcomeError, plain_kind
 from kvstore.types.rows import Retry, Row
 
 _AMBIGUOUS_CODES: Final = frozenset(
@@ -44,8 +44,6 @@ STALE_TOKEN: Final = frozenset(
 )
 """Errors that a new token may fix. Nothing was applied."""
 
-_KINDS: Final = {(kind.code, kind.message): kind for kind in ErrorKind if kind.message}
-_KINDS_BY_MESSAGE: Final = {kind.message: kind for kind in ErrorKind if kind.message}
 _CODES_BY_STATUS: Final = {
     400: Code.INVALID_ARGUMENT,
     401: Code.UNAUTHENTICATED,
@@ -103,22 +101,16 @@ def error_from_response(status: int, response: bytes, *, safe: bool) -> KvError:
 
 def error_for(code: Code, message: str, *, safe: bool) -> KvError:
     """Build a typed error: ``UnknownOutcomeError`` if a write may have been applied."""
-    kind = _KINDS.get((code, message))
-    if not safe and code in _AMBIGUOUS_CODES and not _is_not_applied(code, message):
+    error = KvError(code, message)
+    kind = plain_kind(error)
+    if not safe and code in _AMBIGUOUS_CODES and not _is_not_applied(code, kind):
         return UnknownOutcomeError(code, message)
-    return KvError(code, message, retryable=kind in RETRYABLE)
+    error.retryable = kind is not None and kind.code == code and kind in RETRYABLE
+    return error
 
 
-def error_of_reason(reason: str) -> KvError:
-    """Build the error for a watch's cancel reason, which is a formatted gRPC error."""
-    message = reason.rpartition(" desc = ")[2]
-    kind = _KINDS_BY_MESSAGE.get(message)
-    return KvError(kind.code if kind is not None else Code.CANCELED, message)
-
-
-def _is_not_applied(code: Code, message: str) -> bool:
-    """Return whether the message proves that nothing was applied, although the code does not."""
-    kind = _KINDS_BY_MESSAGE.get(message)
+def _is_not_applied(code: Code, kind: ErrorKind | None) -> bool:
+    """Return whether the kind proves that nothing was applied, although the code does not."""
     if kind is None:
         return False
     # Locks and elections report every error with the code Unknown, but keep its message.
@@ -157,12 +149,9 @@ def is_busy(error: KvError) -> bool:
 
 def is_from_learner(error: KvError) -> bool:
     """Return whether a learner rejected the request, which a voting member may accept."""
-    return error.message == ErrorKind.NOT_SUPPORTED_FOR_LEARNER.message
+    return ErrorKind.NOT_SUPPORTED_FOR_LEARNER.matches(error)
 
 
 def is_stale_token(error: KvError) -> bool:
     """Return whether the same request may succeed with a new token."""
-    if error.code == Code.UNKNOWN:
-        # Locks and elections report every error with this code, so match on the message.
-        return _KINDS_BY_MESSAGE.get(error.message) in STALE_TOKEN
-    return _KINDS.get((error.code, error.message)) in STALE_TOKEN
+    return any(kind.matches(error) for kind in STALE_TOKEN)

@@ -91,7 +91,7 @@ class Login:
                 message = f"timed out logging in as {self.name!r}"
                 raise UnreachableError(Code.UNAVAILABLE, message)
             if pending.error is not None:
-                raise KvError(pending.error.code, pending.error.message)
+                raise KvError(pending.error.code, pending.error.message, kind=pending.error.kind)
 
     def _log_in(self, authenticate: Callable[[], str], attempt: _LoginAttempt) -> str:
         self.token = None

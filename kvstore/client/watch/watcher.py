@@ -21,7 +21,6 @@ from kvstore.client.transport.retry import (
     UnreachableError,
     error_for,
     error_from_response,
-    error_of_reason,
     is_from_learner,
     is_stale_token,
     is_transient,
@@ -31,7 +30,7 @@ from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.client.watch.multiplexer import ALL_WATCHES, ASK_PROGRESS
 from kvstore.client.watch.shared_stream import SharedConnection
 from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError, error_of_reason
 from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, calls
 
 LINE_BYTES_MAX: Final = 256 * 1024 * 1024
@@ -423,7 +422,7 @@ def _parse_line(line: bytes) -> WatchResponse:
                 f"{kind.message}; the oldest available revision is {response.compact_revision}",
                 response.compact_revision,
             )
-        reason = error_of_reason(response.cancel_reason or "canceled")
+        reason = error_of_reason(response.cancel_reason or "canceled", Code.CANCELED)
         raise WatchCanceledError(reason.code, reason.message, 0)
     return response
 
@@ -435,7 +434,7 @@ def _stream_error(content: Any) -> Exception:
 
 def _loss_or_error(error: KvError) -> Exception:
     """Return a ``StreamLost`` if another member can continue the watch, or else the error."""
-    if error.message == ErrorKind.NO_LEADER.message:
+    if ErrorKind.NO_LEADER.matches(error):
         return NoQuorum(error.message)
     return StreamLost(error.message) if is_transient(error) else error
 

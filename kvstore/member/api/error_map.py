@@ -43,7 +43,7 @@ _LINE_BREAKS: Final = re.compile(r"[\x00-\x1f\x7f]+")
 
 def error_status(error: KvError) -> int:
     """Return the HTTP status for an error. Overload is 429, although etcd's code is Unknown."""
-    return 429 if error.message == ErrorKind.TOO_MANY_REQUESTS.message else HTTP_STATUS[error.code]
+    return 429 if ErrorKind.TOO_MANY_REQUESTS.matches(error) else HTTP_STATUS[error.code]
 
 
 def reason(status: int) -> str:

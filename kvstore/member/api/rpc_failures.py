@@ -30,16 +30,15 @@ _UNKNOWN_CLIENT_ERRORS: Final = (
     ErrorKind.NO_PASSWORD_USER,
     ErrorKind.PASSWORD_TOO_LONG,
 )
-_CLIENT_MESSAGES: Final = tuple(
-    f"{kind.message}: "
+_CLIENT_KINDS: Final = frozenset(
+    kind.label
     for kind in ErrorKind
     if kind.code not in FAILURE_CODES or kind in _UNKNOWN_CLIENT_ERRORS
 )
-"""Identifies a kind as ``ErrorKind.matches`` does, but without the code, which a lock replaces."""
 
 
 def is_client_error(error: KvError) -> bool:
     """Return whether the caller caused an error. An unrecognized one is the member's failure."""
     if error.code is Code.UNKNOWN:
-        return f"{error.message}: ".startswith(_CLIENT_MESSAGES)
+        return error.kind in _CLIENT_KINDS
     return error.code not in FAILURE_CODES or is_too_large(error)

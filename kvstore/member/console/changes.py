@@ -72,7 +72,8 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
     except KvError as error:
         if host.total > 1 and not ErrorKind.KEYS_CHANGED.matches(error):
             applied = f"{host.done} of {host.total} transactions were applied"
-            raise KvError(error.code, f"{error.message}; {applied}", hint=error.hint) from None
+            message = f"{error.message}; {applied}"
+            raise KvError(error.code, message, hint=error.hint, kind=error.kind) from None
         raise
     if request.dry_run:
         # As in a command, the commit is safe because it names the revisions of this plan.
@@ -104,6 +105,7 @@ async def _check_stamp(
         rejection = response.rejection = response.rejection or t.Rejection(error.code)
         other = rejection.message and f". Its other problem: {rejection.message}"
         rejection.message, rejection.is_forceable = error.message + other, True
+        rejection.kind = error.kind
 
 
 def _writes(request: t.ChangeRequest, response: t.ChangeResponse) -> KeyChanges:

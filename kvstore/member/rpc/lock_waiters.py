@@ -273,7 +273,7 @@ class Candidate:
         response = error if self.wait.has_raised(error) else wrap_error(error)
         if self._key and not isinstance(response, UnknownOutcomeError):
             # Our key was written, however briefly, so the error must not claim there was no effect.
-            response = UnknownOutcomeError(response.code, _reword_after_write(response.message))
+            response = UnknownOutcomeError(response.code, _reword_after_write(response))
         timer = self._waiters.loop.call_later(CLEANUP_SECONDS, self.respond, response)
         await self._clean_up(lost=error == self._lost.error())
         timer.cancel()
@@ -325,17 +325,17 @@ class Candidate:
         return t.TxnRequest(compare=[none_is_older], failure=[nested])
 
 
-def _reword_after_write(message: str) -> str:
+def _reword_after_write(error: KvError) -> str:
     """Reword an error that promises no side effects, now that a key has been written."""
-    if message == ErrorKind.TOO_MANY_REQUESTS.message:
+    if ErrorKind.TOO_MANY_REQUESTS.matches(error):
         return "kvstore: too many waiters on this member"
-    if message == ErrorKind.NO_LEADER.message:
+    if ErrorKind.NO_LEADER.matches(error):
         return ErrorKind.TIMEOUT_LEADER_FAIL.message
-    if message == ErrorKind.DISK_FULL.message:
+    if ErrorKind.DISK_FULL.matches(error):
         return "kvstore: this member's disk filled up during the wait; use another member"
-    if message == ErrorKind.NOT_CAUGHT_UP.message:
+    if ErrorKind.NOT_CAUGHT_UP.matches(error):
         return "kvstore: this member fell behind during the wait; use another member"
-    return message
+    return error.message
 
 
 def _header_of(response: t.TxnResponse) -> t.ResponseHeader:

@@ -1,6 +1,6 @@
 """Request size limits. As in etcd, size means the protobuf encoding of the replicated request."""
 
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
 ENVELOPE_BYTES = 17
@@ -15,7 +15,7 @@ RECEIVE_HINT = f"{SIZE_FLAG} also applies here; send less at a time, or raise it
 
 def is_too_large(error: KvError) -> bool:
     """Return whether an error rejects a request for its size."""
-    return error.message == ErrorKind.REQUEST_TOO_LARGE.message or SIZE_FLAG in error.hint
+    return ErrorKind.REQUEST_TOO_LARGE.matches(error) or ErrorKind.MESSAGE_TOO_LARGE.matches(error)
 
 
 def too_large(size_bytes: int, request_bytes_max: int) -> KvError:
@@ -35,13 +35,13 @@ def too_large(size_bytes: int, request_bytes_max: int) -> KvError:
 def not_received(size_bytes: int, bytes_max: int) -> KvError:
     """Create gRPC's error for a message that exceeds the receive limit."""
     message = f"grpc: received message larger than max ({size_bytes} vs. {bytes_max})"
-    return KvError(Code.RESOURCE_EXHAUSTED, message, hint=RECEIVE_HINT)
+    return ErrorKind.MESSAGE_TOO_LARGE.detailed(message, hint=RECEIVE_HINT)
 
 
 def message_exceeds(bytes_max: int) -> KvError:
     """Create the error for a streamed message that exceeds the limit by an unknown amount."""
     message = f"grpc: received message larger than max {bytes_max}"
-    return KvError(Code.RESOURCE_EXHAUSTED, message, hint=RECEIVE_HINT)
+    return ErrorKind.MESSAGE_TOO_LARGE.detailed(message, hint=RECEIVE_HINT)
 
 
 def _field(length: int) -> int:

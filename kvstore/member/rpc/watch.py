@@ -28,13 +28,16 @@ LEADERLESS_ELECTIONS = 3
 WATCHERS_BETWEEN_CHECKS = 64
 EXPIRY_CHECK_SECONDS = 1.0
 """How soon an idle stream ends after its credential. No event is delivered in between."""
-WATCH_STREAMS_HINT = "--max-watch-streams allows"
 AUTH_ENABLED = "kvstore: authentication has been enabled; log in and resume the watch"
 
 type Admit = Callable[
     [WatchCreateRequest, Callable[[KvError], None], Callable[[Identity], None]], None
 ]
 """Authorizes a watch, calling the first callback with an error or the second with the identity."""
+
+
+class TooManyStreamsError(KvError):
+    """The member has its maximum number of watch streams, and has logged that."""
 
 
 class ServiceWatch:
@@ -352,9 +355,11 @@ class WatchGuard:
             )
         except KvError as error:
             # Lock waiters and event streams hide this error from the server's own log.
-            error.hint = f"{WATCH_STREAMS_HINT} {hub.limits.streams_max} watches and lock waiters"
-            warnings.warn("streams", f"rejected a watch stream: {error.hint}")
-            raise
+            hint = f"--max-watch-streams allows {hub.limits.streams_max} watches and lock waiters"
+            warnings.warn("streams", f"rejected a watch stream: {hint}")
+            raise TooManyStreamsError(
+                error.code, error.message, retryable=error.retryable, hint=hint
+            ) from None
         self._open[watch] = None
         return watch
 

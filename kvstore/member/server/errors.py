@@ -2,8 +2,10 @@
 
 from typing import Final
 
+import msgspec
+
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.api.error_map import HTTP_STATUS, error_body
+from kvstore.member.api.error_map import HTTP_STATUS, error_fields
 from kvstore.member.api.response import HttpResponse, HttpStatusError, error_response
 from kvstore.member.api.rest.errors import rest_error
 from kvstore.member.api.rest.router import ROOT
@@ -50,7 +52,10 @@ def response_for(path: str, error: KvError) -> HttpResponse:
 
 
 def closing_response(status: int, code: Code, message: str) -> bytes:
-    """Encode a complete error response that closes the connection."""
-    body = error_body(code, message)
+    """Encode a complete error response that closes the connection.
+
+    The request's path is not known, so the body has the ``kind`` that a REST client expects.
+    """
+    body = msgspec.json.encode(error_fields(code, message) | {"kind": KvError(code, message).kind})
     lines = b"Content-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n"
     return status_line(status) + lines % len(body) + body

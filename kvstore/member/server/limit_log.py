@@ -8,16 +8,19 @@ import re
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.request_size import RECEIVE_HINT
-from kvstore.member.rpc.watch import WATCH_STREAMS_HINT
+from kvstore.member.rpc.watch import TooManyStreamsError
+from kvstore.member.server.errors import ClosingError
 from kvstore.shared.runtime.throttled_log import ThrottledLog
 
 log = logging.getLogger("kvstore.api")
 
 _FLAG: Final = re.compile(r"--[a-z-]+")
-_TOO_MANY_VALUES: Final = re.compile(
-    r"kvstore: more than \d+ JSON values.*|grpc: .*\(too many \w+: server limit exceeded\)"
-)
+_ADVICE: Final = {
+    ErrorKind.TOO_MANY_OPS.label: "see --max-txn-ops",
+    ErrorKind.TOO_MANY_REQUESTS.label: "the member is overloaded",
+    ErrorKind.RESPONSE_TOO_LARGE.label: "see --response-bytes-max",
+    ErrorKind.TOO_MANY_VALUES.label: "the limit grows with --max-txn-ops",
+}
 
 
 class LimitLog(ThrottledLog):
@@ -42,16 +45,11 @@ class LimitLog(ThrottledLog):
 
 def _advice(error: KvError) -> str:
     """Return what to change, or an empty string if the error is not about a limit."""
-    message = error.message
-    if error.hint == RECEIVE_HINT or message == ErrorKind.TOO_MANY_OPS.message:
-        return error.hint or "see --max-txn-ops"
-    if message == ErrorKind.TOO_MANY_REQUESTS.message:
-        if error.hint.startswith(WATCH_STREAMS_HINT):
-            # The watch service has logged it.
-            return ""
-        return error.hint or "the member is overloaded"
-    if message == ErrorKind.RESPONSE_TOO_LARGE.message:
-        return "see --response-bytes-max"
-    if _TOO_MANY_VALUES.fullmatch(message):
-        return "the limit grows with --max-txn-ops"
-    return ""
+    if isinstance(error, TooManyStreamsError):
+        # The watch service has logged it.
+        return ""
+    is_unread = isinstance(error, ClosingError) and ErrorKind.REQUEST_TOO_LARGE.matches(error)
+    if is_unread or ErrorKind.MESSAGE_TOO_LARGE.matches(error):
+        return error.hint
+    advice = _ADVICE.get(error.kind, "")
+    return advice and (error.hint or advice)

@@ -10,7 +10,7 @@ does not know whether the policy already kept history, and warns.
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.store.mvcc.history import version_at, versions_of, written_at
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.store.mvcc.policies import keeps_history
@@ -198,7 +198,7 @@ def _lost(keys: list[bytes]) -> KvError:
 
 def _uncovered(reason: str, hint: str) -> KvError:
     message = f"kvstore: the requested revision has been compacted, and {reason}"
-    return KvError(Code.OUT_OF_RANGE, message, hint=hint)
+    return ErrorKind.NOT_RETAINED.detailed(message, hint=hint)
 
 
 def _names(keys: list[bytes]) -> str:

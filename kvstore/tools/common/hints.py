@@ -4,50 +4,52 @@ import os
 import sys
 from typing import Final
 
-from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError
+from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError, plain_kind
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.util.space_advice import KEPT_HISTORY
 
-HINTS: Final = {
-    ErrorKind.USER_EMPTY.message: (
+HINTS: Final[dict[ErrorKind | None, str]] = {
+    ErrorKind.USER_EMPTY: (
         "authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN"
     ),
-    ErrorKind.AUTH_FAILED.message: "check --user, KVSTORE_USER and KVSTORE_PASSWORD",
-    ErrorKind.TOKEN_NOT_FOUND.message: "'kvstore token list' shows the tokens",
-    ErrorKind.ISSUER_NOT_FOUND.message: "'kvstore issuer list' shows the issuers",
-    ErrorKind.PERMISSION_DENIED.message: (
+    ErrorKind.AUTH_FAILED: "check --user, KVSTORE_USER and KVSTORE_PASSWORD",
+    ErrorKind.TOKEN_NOT_FOUND: "'kvstore token list' shows the tokens",
+    ErrorKind.ISSUER_NOT_FOUND: "'kvstore issuer list' shows the issuers",
+    ErrorKind.PERMISSION_DENIED: (
         "'kvstore whoami' shows your permissions; root can add one with "
         "'kvstore role grant-permission'"
     ),
-    ErrorKind.ROOT_USER_NOT_EXIST.message: (
+    ErrorKind.ROOT_USER_NOT_EXIST: (
         "first run 'kvstore user add root', 'role add root', 'user grant-role root root'"
     ),
-    ErrorKind.ROOT_ROLE_NOT_EXIST.message: (
+    ErrorKind.ROOT_ROLE_NOT_EXIST: (
         "first run 'kvstore role add root', 'kvstore user grant-role root root'"
     ),
-    ErrorKind.INVALID_AUTH_MANAGEMENT.message: (
+    ErrorKind.INVALID_AUTH_MANAGEMENT: (
         "the user root must exist and keep the role root until 'kvstore auth disable'; "
         "to change its password, run 'kvstore user passwd root'"
     ),
-    ErrorKind.NO_SPACE.message: (
+    ErrorKind.NO_SPACE: (
         "'kvstore doctor' shows whether the quota or a disk is full; free disk space, raise "
         f"--quota-backend-bytes, or delete keys and compact (which discards history). "
         f"{KEPT_HISTORY}"
     ),
-    ErrorKind.CORRUPT.message: "'kvstore endpoint hashkv --cluster' shows which member differs",
-    ErrorKind.COMPACTED.message: "request a newer revision, or omit it to read the latest",
-    ErrorKind.TOO_MANY_LEARNERS.message: "promote or remove a learner, or raise --max-learners",
-    ErrorKind.LEARNER_NOT_READY.message: (
+    ErrorKind.CORRUPT: "'kvstore endpoint hashkv --cluster' shows which member differs",
+    ErrorKind.COMPACTED: "request a newer revision, or omit it to read the latest",
+    ErrorKind.TOO_MANY_LEARNERS: "promote or remove a learner, or raise --max-learners",
+    ErrorKind.LEARNER_NOT_READY: (
         "try again later; 'kvstore endpoint status --cluster' shows the learner's progress"
     ),
-    ErrorKind.MEMBER_NOT_ENOUGH_STARTED.message: (
+    ErrorKind.MEMBER_NOT_ENOUGH_STARTED: (
         "start the members that 'kvstore member list' shows as unstarted, or remove them"
     ),
-    ErrorKind.UNHEALTHY.message: (
+    ErrorKind.UNHEALTHY: (
         "'kvstore doctor' names any member that is missing; if none is, a member has just "
         "connected: retry in a few seconds"
     ),
-    ErrorKind.MEMBER_NOT_FOUND.message: "'kvstore member list' shows the members",
+    ErrorKind.MEMBER_NOT_FOUND: "'kvstore member list' shows the members",
+}
+_WRONG_SERVERS: Final = {
     # Debian's etcd returns this when it is started with a configuration file.
     "404 page not found": "etcd serves HTTP/JSON only if its configuration file sets "
     "'enable-grpc-gateway: true'",
@@ -55,6 +57,7 @@ HINTS: Final = {
     "2379 by default",
     "Not Found": "the server does not support this request; it may be etcd, or an older kvstore",
 }
+"""Hints by the response of a server that lacks the API, and so reports no kind."""
 
 
 def hint_for(error: Exception) -> str:
@@ -63,7 +66,7 @@ def hint_for(error: Exception) -> str:
         return ""
     if ErrorKind.MESSAGE_REQUIRED.matches(error):
         return "give the reason for the change with -m"
-    return error.hint or HINTS.get(error.message, "")
+    return error.hint or HINTS.get(plain_kind(error)) or _WRONG_SERVERS.get(error.message, "")
 
 
 def describe_error(error: Exception) -> str:

@@ -28,7 +28,7 @@ from typing import Any, Final, NoReturn
 
 from msgspec import Struct
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.grpc.c_codec import codec
 from kvstore.member.api.limits import ApiLimits
 from kvstore.types.schema import Field, FieldKind, fields_of, with_nested
@@ -66,19 +66,20 @@ _ACTIONS: Final = {
     FieldKind.UINT32: _UINT32,
 }
 _LENGTH_DELIMITED: Final = (FieldKind.BYTES, FieldKind.MESSAGE, FieldKind.STRING)
+_TOO_DEEP: Final = f"{_BAD_BYTES} (nested too deep: server limit exceeded)"
 
 
 class BadMessage(KvError):
     """A malformed or oversized message. The code is INTERNAL, as in other gRPC servers."""
 
-    def __init__(self, reason: str = _BAD_BYTES) -> None:
-        super().__init__(Code.INTERNAL, f"grpc: error unmarshalling request: {reason}")
+    def __init__(self, reason: str = _BAD_BYTES, kind: str = "") -> None:
+        super().__init__(Code.INTERNAL, f"grpc: error unmarshalling request: {reason}", kind=kind)
         self.reason = reason
 
     def on_stream(self) -> KvError:
         """Return the error that gRPC servers report for such a message on a stream."""
         message = f"grpc: failed to unmarshal the received message: {self.reason}"
-        return KvError(Code.INTERNAL, message)
+        return KvError(Code.INTERNAL, message, kind=self.kind)
 
 
 class _Slot:
@@ -274,7 +275,7 @@ def _nested(
 ) -> Any:
     """Decode a nested message and merge it with any earlier occurrence."""
     if depth > DEPTH_MAX:
-        _raise_limit_error("nested too deep")
+        raise BadMessage(_TOO_DEEP)
     assert slot.message is not None
     plan = _plan(slot.message)
     before = None if slot.repeated else values[slot.index]
@@ -368,7 +369,7 @@ def _skip_group(data: bytes, at: int, tag: int, work: _Work, depth: int) -> int:
     open_groups = [tag]
     while open_groups:
         if depth + len(open_groups) > DEPTH_MAX:
-            _raise_limit_error("nested too deep")
+            raise BadMessage(_TOO_DEEP)
         if not work.fields_left:
             _raise_limit_error("too many fields")
         work.fields_left -= 1
@@ -384,4 +385,6 @@ def _skip_group(data: bytes, at: int, tag: int, work: _Work, depth: int) -> int:
 
 
 def _raise_limit_error(reason: str) -> NoReturn:
-    raise BadMessage(f"{_BAD_BYTES} ({reason}: server limit exceeded)")
+    raise BadMessage(
+        f"{_BAD_BYTES} ({reason}: server limit exceeded)", ErrorKind.TOO_MANY_VALUES.label
+    )

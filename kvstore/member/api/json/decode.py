@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 
 from msgspec import Struct
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.json import base64
 from kvstore.types.schema import Field, FieldKind, fields_of, json_name
 from kvstore.util.time_slicing import Budget, Sliced
@@ -46,8 +46,8 @@ _ABSENT: Final = object()
 class Malformed(KvError):
     """The body is not valid JSON, or does not match the message type."""
 
-    def __init__(self, message: str) -> None:
-        super().__init__(Code.INVALID_ARGUMENT, message)
+    def __init__(self, message: str, kind: str = "") -> None:
+        super().__init__(Code.INVALID_ARGUMENT, message, kind=kind)
 
 
 class _InvalidValue(Exception):
@@ -147,7 +147,8 @@ def _decode_lists(plan: _JsonDecodingPlan, pairs: Any, depth: int, budget: Budge
 
 def _parse(body: bytes, values_max: int) -> Any:
     if exceeds(body, values_max):
-        raise Malformed(f"kvstore: more than {values_max} JSON values in one request")
+        message = f"kvstore: more than {values_max} JSON values in one request"
+        raise Malformed(message, ErrorKind.TOO_MANY_VALUES.label)
     # Invalid UTF-8 becomes a lone surrogate, which valid text never contains. That is an error
     # inside the first value and ignored after it.
     text = body.decode("utf-8", "surrogateescape")

@@ -444,7 +444,7 @@ def _missing_layers(
     if not empty or not (missing := [each for each in empty if each not in optional]):
         return None
     message = describe_missing(missing, "&optional={}", is_past=is_past)
-    return Document(problem=KvError(Code.FAILED_PRECONDITION, message))
+    return Document(problem=ErrorKind.MISSING_LAYER.detailed(message))
 
 
 def _response(body: bytes, head: bytes) -> HttpResponse:

@@ -1,13 +1,13 @@
 """REST error responses: the common error fields, plus a human-readable title and detail."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET
 
 from kvstore.changes.errors import ChangeConflictError
-from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.errors import GENERAL_KINDS, Code, ErrorKind, KvError, UnknownOutcomeError, plain_kind
 from kvstore.member.api.error_map import error_fields as common_fields
 from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import NO_CACHE, HttpResponse, HttpStatusError
@@ -44,7 +44,7 @@ _LOGIN_HINT: Final = (
     "'kvstore token create' or /v3/auth/authenticate as 'Authorization: Bearer TOKEN'."
 )
 
-_ADVICE: Final = {
+_ADVICE: Final[dict[ErrorKind | None, tuple[str, str]]] = {
     ErrorKind.EMPTY_KEY: (
         "The key is missing",
         "Add the key after /v1/kv/, or list all keys with /v1/kv/?prefix.",
@@ -87,15 +87,19 @@ _ADVICE: Final = {
     ),
     ErrorKind.NO_LEADER: ("The cluster has no leader", "A majority of the members must be up."),
     ErrorKind.DEADLINE_EXCEEDED: ("The request timed out", "Allow more time in 'Grpc-Timeout'."),
-}
-_BY_TEXT: Final = {kind.message: advice for kind, advice in _ADVICE.items()} | {
-    "there is no such key": (
+    ErrorKind.NO_SUCH_KEY: (
         "There is no such key",
         "'GET …?prefix' lists the keys under this path.",
     ),
 }
-KIND_OF: Final = {kind.message: kind for kind in ErrorKind}
-"""Error kinds by message, since a canceled watch reports only the message."""
+_KIND: Final = msgspec.Meta(
+    extra_json_schema={
+        "description": "A stable name to decide by. A newer member may send one that is not "
+        "listed, and a member of 0.14.0 sends none.",
+        # An `enum` would make generated clients fail on a newer member's kind.
+        "x-extensible-enum": sorted([*(kind.label for kind in ErrorKind), *GENERAL_KINDS.values()]),
+    }
+)
 
 
 class RestViolation(msgspec.Struct, kw_only=True):
@@ -115,6 +119,7 @@ class RestError(msgspec.Struct, kw_only=True):
     error: str
     message: str
     code: int
+    kind: Maybe[Annotated[str, _KIND]] = UNSET
     details: Maybe[list[dict[str, str]]] = UNSET
     title: str
     detail: str
@@ -126,7 +131,7 @@ class RestError(msgspec.Struct, kw_only=True):
 
 def error_fields(error: KvError) -> RestError:
     """Return the body of a REST error."""
-    title, detail = _BY_TEXT.get(error.message, ("", ""))
+    title, detail = _ADVICE.get(plain_kind(error), ("", ""))
     if error.hint:
         detail = error.hint
     if isinstance(error, UnknownOutcomeError):
@@ -142,6 +147,7 @@ def error_fields(error: KvError) -> RestError:
     lines = error.lines if isinstance(error, ViolationError) else {}
     body = RestError(
         **common_fields(error.code, error.message, error.hint),
+        kind=error.kind,
         title=title or reason(status_of(error)),
         detail=detail or error.message,
         line=error.line if isinstance(error, InvalidBodyError) and error.line else UNSET,
@@ -192,7 +198,7 @@ def status_of(error: KvError) -> int:
         return 412
     if isinstance(error, ChangeConflictError):
         return 409
-    if error.message == ErrorKind.USER_EMPTY.message:
+    if ErrorKind.USER_EMPTY.matches(error):
         # Many clients send credentials only after a challenge.
         return 401
     return error_status(error)

@@ -46,7 +46,6 @@ WAITING_MAX: Final = 8
 """Maximum number of requests queued for the single worker thread."""
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
-_TOO_LARGE: Final = ErrorKind.RESPONSE_TOO_LARGE.error()
 _USE_CLI: Final = "Run 'kvstore gateway explain' instead, which does the work locally."
 _CONFIG_PREFIXES: Final = (SERVICES, ROUTES, CONSUMERS, ISSUERS)
 
@@ -279,7 +278,7 @@ class RestGateway(Handlers):
                     self._service, prefix, caller, limit=left, revision=revision
                 )
             except KvError as error:
-                if error == _TOO_LARGE:
+                if ErrorKind.RESPONSE_TOO_LARGE.matches(error):
                     raise _too_many() from None
                 if error != _DENIED:
                     raise

@@ -528,8 +528,8 @@ def precondition_failed(
 
 
 def _missing(revision: int) -> HttpResponse:
-    message = "there is no such key"
-    return rest_error(HttpStatusError(404, Code.NOT_FOUND, message, as_of(revision)))
+    kind = ErrorKind.NO_SUCH_KEY
+    return rest_error(HttpStatusError(404, kind.code, kind.message, as_of(revision)))
 
 
 def _tagged(mod_revision: int, revision: int) -> bytes:

@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError, error_of_reason
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.event_cache import SharedEvents
-from kvstore.member.api.rest.errors import CORS, KIND_OF, NO_SNIFF, error_fields, status_of
+from kvstore.member.api.rest.errors import CORS, NO_SNIFF, error_fields, status_of
 from kvstore.member.api.rest.event_data import ascii_json
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.request import DECIMAL, Range, RestRequest, bad_request
@@ -493,6 +493,4 @@ def _with_id(events: Iterator[bytes], revision: int) -> Iterator[bytes]:
 
 def _reason(text: str) -> KvError:
     """Convert a watch's cancel reason back to an error."""
-    message = text.rpartition(" desc = ")[2]
-    kind = KIND_OF.get(message)
-    return kind.error() if kind else KvError(Code.RESOURCE_EXHAUSTED, message)
+    return error_of_reason(text, Code.RESOURCE_EXHAUSTED)

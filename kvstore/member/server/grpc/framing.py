@@ -11,7 +11,7 @@ import zlib
 from collections import deque
 from typing import Final, NamedTuple
 
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.request_size import RECEIVE_HINT, not_received
 from kvstore.member.server.grpc.responses import PREFIX, PREFIX_BYTES
 
@@ -133,7 +133,7 @@ def decompress(message: Message, bytes_max: int, *, is_gzip: bool) -> bytes:
         raise KvError(Code.INTERNAL, reason) from None
     if len(body) > bytes_max:
         reason = f"grpc: received message after decompression larger than max {bytes_max}"
-        raise KvError(Code.RESOURCE_EXHAUSTED, reason, hint=RECEIVE_HINT)
+        raise ErrorKind.MESSAGE_TOO_LARGE.detailed(reason, hint=RECEIVE_HINT)
     if not decompressor.eof or decompressor.unused_data:
         reason = "grpc: failed to decompress the received message: expected a single gzip stream"
         raise KvError(Code.INTERNAL, reason)

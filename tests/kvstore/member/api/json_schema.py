@@ -19,7 +19,7 @@ KNOWN = {
     "$ref", "additionalProperties", "anyOf", "contentEncoding", "description", "enum", "format",
     "unevaluatedProperties",
     "examples", "items", "maxItems", "maxProperties", "maximum", "minItems", "minLength", "minimum",
-    "pattern", "properties", "required", "type", "x-go-name",
+    "pattern", "properties", "required", "type", "x-extensible-enum", "x-go-name",
 }  # fmt: skip
 
 

@@ -66,7 +66,7 @@ export function batchOf(entries) {
 export async function planChange(request, signal) {
   const json = { returns_rejection: true, ...request, reveal: true, dry_run: true, undecided: true };
   const { changes = [], notices = [], ...plan } = await fetchJson("POST", PATH, { json, reads: true, signal });
-  if (plan.rejection && !request.batch && !changes.length) throw new ApiError(409, { title: "This change is rejected", message: reasonOf(plan.rejection) });
+  if (plan.rejection && !request.batch && !changes.length) throw new ApiError(409, { title: "This change is rejected", message: reasonOf(plan.rejection), kind: plan.rejection.kind });
   return { ...plan, notices, entries: link(changes.map(entryOf)) };
 }
 

@@ -39,13 +39,25 @@ export function reconnect() {
   for (const connection of restartable) connection.abort();
 }
 
-/** An error response from the server. */
+/** The kinds of etcd's errors that the console tells apart. Responses of etcd's API have only the message. */
+const ETCD_KINDS = new Map([
+  ["etcdserver: mvcc: required revision has been compacted", "compacted"],
+  ["etcdserver: permission denied", "permission_denied"],
+  ["etcdserver: role name not found", "role_not_found"],
+  ["etcdserver: user name not found", "user_not_found"],
+]);
+
+/** Return whether an error means that the requested history is gone. */
+export const isHistoryGone = (error) => error.kind === "compacted" || error.kind === "not_retained";
+
+/** An error response from the server. Decide by its `kind`, and never by its text. */
 export class ApiError extends Error {
   constructor(status, fields = {}) {
     super(fields.title || fields.message || `The node returned status ${status}`);
     this.status = status;
     this.fields = fields;
     this.detail = fields.detail && fields.detail !== this.message ? fields.detail : fields.title && fields.message;
+    this.kind = fields.kind ?? ETCD_KINDS.get(fields.message) ?? "";
     this.serverMessage = fields.message ?? "";
   }
 }

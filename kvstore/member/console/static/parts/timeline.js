@@ -2,7 +2,7 @@
 
 import { fill, h, svg } from "../lib/dom.js";
 import { formatTime } from "../lib/format.js";
-import { watch } from "../lib/http.js";
+import { isHistoryGone, watch } from "../lib/http.js";
 import { revisionAt } from "../lib/prefix_history.js";
 import { revisions, timeOf } from "../lib/revisions.js";
 import { kvPath } from "../lib/store.js";
@@ -86,7 +86,7 @@ export class Timeline {
         const { asked: requested } = await revisions({ time: date.toISOString(), signal: this.signal });
         this.choose(requested.revision);
       } catch (error) {
-        if (!/compacted/.test(error.serverMessage)) throw error;
+        if (!isHistoryGone(error)) throw error;
         this.choose(await revisionAt(this.prefix, date, this.signal), date);
       }
     });

@@ -102,7 +102,7 @@ class KeyScreen {
         this.item = await get(key, { revision, signal });
         await this.policies.refresh();
       } catch (error) {
-        if (!/permission denied/.test(error.serverMessage)) throw error;
+        if (error.kind !== "permission_denied") throw error;
         blocker = denied("read", key);
       }
     }

@@ -5,7 +5,7 @@ import { isRunning, planChange } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { ago, count, formatTime } from "../lib/format.js";
 import { lastVersion } from "../lib/history.js";
-import { sleep } from "../lib/http.js";
+import { isHistoryGone, sleep } from "../lib/http.js";
 import { countPrefix, listPrefix } from "../lib/listing.js";
 import { link } from "../lib/router.js";
 import { Policies, isReserved } from "../lib/policies.js";
@@ -87,7 +87,7 @@ async function compare(point, known, context, signal) {
   try {
     plan = await planChange(request, signal);
   } catch (error) {
-    if (!/compacted/.test(error.serverMessage)) throw error;
+    if (!isHistoryGone(error)) throw error;
     const box = revisionError(revision, known, (nearest) => link("past", prefix, { revision: nearest }));
     box.append(h("p", {}, error.serverMessage.replace(/^.*?compacted, and /, "It cannot be restored: "), "."));
     return box;

@@ -123,7 +123,7 @@ async function readIfThere(read, name, signal) {
   try {
     return await read(name, signal);
   } catch (error) {
-    if (signal.aborted || !/not found/.test(error.serverMessage)) throw error;
+    if (signal.aborted || !["user_not_found", "role_not_found"].includes(error.kind)) throw error;
     return [];
   }
 }

@@ -92,7 +92,7 @@ def test_each_code_has_a_status_and_reason(code):
     assert reason(HTTP_STATUS[code])
 
 
-@pytest.mark.parametrize("kind", ErrorKind)
+@pytest.mark.parametrize("kind", [kind for kind in ErrorKind if kind.message])
 def test_each_error_is_readable_by_old_and_new_clients(kind):
     response = error_response(kind.error())
     is_overload = kind is ErrorKind.TOO_MANY_REQUESTS
