@@ -1,6 +1,5 @@
 """A Raft-based, etcd-compatible key-value store."""
 
-import sys
 from typing import TYPE_CHECKING
 
 from kvstore.version import KVSTORE_VERSION
@@ -14,18 +13,6 @@ __version__ = KVSTORE_VERSION
 _GUESSES = ("Client", "AsyncClient", "KVStore", "KvStore", "Store", "AsyncStore")
 """Classes that new users expect ``kvstore`` to export."""
 _ADVICE = "create a client with kvstore.connect(), or kvstore.aconnect() for asyncio"
-
-
-class _GuessFinder:
-    """Advises ``from kvstore import Client``, which discards the error of ``__getattr__``."""
-
-    def find_spec(self, name: str, *_arguments: object) -> None:
-        package, _, attribute = name.partition(".")
-        if package == "kvstore" and attribute in _GUESSES:
-            raise ImportError(f"cannot import name {attribute!r} from 'kvstore'; {_ADVICE}")
-
-
-sys.meta_path.append(_GuessFinder())
 
 # Type checkers accept any name from a module whose __getattr__ they see.
 if not TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""A wrong guess at the client's name leads to ``connect``."""
+"""Importing ``kvstore``. A wrong guess at the client's name leads to ``connect``."""
 
 import subprocess
 import sys
@@ -9,9 +9,15 @@ import pytest
 import kvstore
 
 
-def test_errors_name_connect():
-    with pytest.raises(ImportError, match=r"kvstore\.connect\(\)"):
-        from kvstore import Client  # type: ignore[attr-defined]  # noqa: F401 - must fail
+def test_import_installs_no_finder():
+    script = (
+        "import sys; before = list(sys.meta_path); "
+        "import kvstore; kvstore.connect; assert sys.meta_path == before"
+    )
+    subprocess.run([sys.executable, "-c", script], check=True)
+
+
+def test_error_names_connect():
     with pytest.raises(AttributeError, match=r"kvstore\.connect\(\)"):
         kvstore.Client()  # type: ignore[attr-defined]
 
