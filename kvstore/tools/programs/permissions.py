@@ -82,18 +82,34 @@ class User(NamedTuple):
         return granted & access == access
 
     def is_granted(self, access: int, target: Permissions) -> bool:
-        """Return whether the user has some access, by the algorithm in acl(5)."""
+        """Return whether the user has some access, by the algorithm in acl(5).
+
+        After root and the owner, the first of these that matches the user decides, even if a later
+        one would grant more:
+
+        1. The ACL's entry for the user.
+        2. Its entries for the user's groups. A single entry must grant all of ``access``.
+        3. The mode's bits for others.
+
+        The ACL's mask limits the first two. For example, ``user:app:---`` denies ``app`` a file
+        that its group and all others can read.
+        """
         if not target.acl or self.uid in (ROOT, target.uid):
             return self.can(access, target)
-        entries = list(ACL_ENTRY.iter_unpack(target.acl[ACL_HEADER_BYTES:]))
-        grants = [each for tag, each, uid in entries if tag == _ACL_USER and uid == self.uid] or [
-            each
-            for tag, each, gid in entries
-            if (tag == _ACL_GROUP and gid in self.groups)
-            or (tag == _ACL_OWNING_GROUP and target.gid in self.groups)
-        ]
-        masked = [each & (target.mode >> 3) for each in grants]
-        return any(each & access == access for each in masked or [target.mode])
+        user_grants, group_grants = [], []
+        for tag, grant, named_id in ACL_ENTRY.iter_unpack(target.acl[ACL_HEADER_BYTES:]):
+            if tag == _ACL_USER and named_id == self.uid:
+                user_grants.append(grant)
+            elif tag in (_ACL_GROUP, _ACL_OWNING_GROUP):
+                gid = named_id if tag == _ACL_GROUP else target.gid
+                if gid in self.groups:
+                    group_grants.append(grant)
+        grants = user_grants or group_grants
+        if not grants:
+            return target.mode & access == access
+        # With an ACL, the mode's group bits hold the mask.
+        mask = target.mode >> 3
+        return any(grant & mask & access == access for grant in grants)
 
     def can_assign(self, target: Permissions) -> bool:
         """Return whether the user can give a new file this owner and group."""
