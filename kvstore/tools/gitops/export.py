@@ -89,7 +89,10 @@ def export_files(
         if keys.get(path) not in document.values:
             del existing[path]
     before = folder_values(existing, str(location))
-    edits = _edits(find_edits, before, document, secrets) if SETTINGS in existing else []
+    edits: Sequence[bytes] = []
+    if SETTINGS in existing:
+        edits = find_edits(_overwritable_values(before, document, secrets))
+    # An edit keeps its file in the same way as a secret does.
     plan = plan_export(existing, str(location), document, prune=prune, secrets={*secrets, *edits})
     removed = [printable(path) for path in plan.removed if f"{path}/{VALUE}" not in plan.written]
     remaining = {path: existing[path] for path in existing.keys() - plan.removed}
@@ -128,16 +131,16 @@ def _is_private(values: Mapping[bytes, bytes], protected: Collection[bytes], old
     return any_private_key(*values.values()) and not contains_private_key(old)
 
 
-def _edits(
-    find_edits: FindEdits,
-    values: Mapping[bytes, bytes],
-    stored: Document,
-    secrets: Collection[bytes],
-) -> Sequence[bytes]:
-    """Return the edits that an export would overwrite. Only --prune removes other files."""
-    return find_edits(
-        {name: values[name] for name in values.keys() & stored.values.keys() - {*secrets}}
-    )
+def _overwritable_values(
+    local: Mapping[bytes, bytes], stored: Document, secrets: Collection[bytes]
+) -> dict[bytes, bytes]:
+    """Return the local values that an export may overwrite, and so must first check for edits.
+
+    It never overwrites a secret's local value. Nor does it overwrite a key that the store lacks:
+    that is kept, or removed by --prune.
+    """
+    exported = stored.values.keys() - set(secrets)
+    return {name: value for name, value in local.items() if name in exported}
 
 
 def export_yaml(
@@ -158,7 +161,7 @@ def export_yaml(
         content = target.read_bytes()
         existing = read_document(content, str(location))
     document = replacing(existing, str(location), stored, prune=prune)
-    edits = _edits(find_edits, existing.values, stored, secrets)
+    edits = find_edits(_overwritable_values(existing.values, stored, secrets))
     document = with_masks(document, {*secrets, *edits}, existing.values)
     others = only_in(existing, document)
     kept = {} if prune else others
