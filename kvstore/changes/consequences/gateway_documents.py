@@ -1,6 +1,6 @@
 """The gateway's documents before and after a change. Each is read and parsed once per action."""
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Hashable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -47,22 +47,43 @@ def document_name(key: bytes, prefix: str) -> str:
     return key.decode(errors="replace").removeprefix(prefix)
 
 
-async def _new_cache(_: Reader) -> dict[object, Any]:
-    return {}
+class _ActionCache:
+    """The results that all checks of one action share.
+
+    ``Reader.once`` remembers one result per function, so it cannot cache a function that has
+    arguments. It holds this object instead, which lives as long as the action's reader.
+
+    Attributes:
+        documents: The results of ``parsed``, by parser, name and value. None means invalid.
+        route_changes: The results of ``route_change``, by the changed keys and their values.
+    """
+
+    def __init__(self) -> None:
+        self.documents: dict[tuple[Callable[[str, bytes], object], str, bytes], Any] = {}
+        self.route_changes: dict[Hashable, RouteChange] = {}
+
+
+async def _new_cache(_: Reader) -> _ActionCache:
+    return _ActionCache()
+
+
+async def _cache_of(reader: Reader) -> _ActionCache:
+    return await reader.once(_new_cache)
 
 
 async def parsed[D](
     reader: Reader, parse: Callable[[str, bytes], D], name: str, value: bytes
 ) -> D | None:
     """Return a document, or None if it is invalid."""
-    cache = await reader.once(_new_cache)
-    if (parse, name, value) not in cache:
+    documents = (await _cache_of(reader)).documents
+    key = (parse, name, value)
+    if key not in documents:
         is_kept = parse is read_route and len(value) <= KEPT_ROUTE_BYTES_MAX
         try:
-            cache[parse, name, value] = (_kept_route if is_kept else parse)(name, value)
+            documents[key] = _kept_route(name, value) if is_kept else parse(name, value)
         except ConfigError:
-            cache[parse, name, value] = None
-    document: D | None = cache[parse, name, value]
+            documents[key] = None
+    document: D | None = documents[key]
     return document
 
 
@@ -149,8 +170,9 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
     For a team that may not read all routes, the tables have only the routes that it changes.
     """
     changed = await changes.under(reader, ROUTES)
-    cache, key = await reader.once(_new_cache), tuple(changed.items())
-    if key not in cache:
+    route_changes = (await _cache_of(reader)).route_changes
+    key = tuple(changed.items())
+    if key not in route_changes:
         try:
             table = await routing_table(reader)
         except KvError as error:
@@ -165,9 +187,8 @@ async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
         routes = (await changed_documents(reader, changes, ROUTES_TEXT, read_route))[1]
-        cache[key] = RouteChange(table, routes)
-    change: RouteChange = cache[key]
-    return change
+        route_changes[key] = RouteChange(table, routes)
+    return route_changes[key]
 
 
 async def is_registered(reader: Reader, service: str) -> bool:
