@@ -62,7 +62,7 @@ class Snapshot(NamedTuple):
     cluster_id: int
     is_filtered: bool = False
     is_polled: bool = False
-    statuses: Mapping[bytes, str] = {}
+    statuses: Mapping[bytes, str] = frozendict()
 
 
 class Cluster:

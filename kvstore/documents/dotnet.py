@@ -12,7 +12,7 @@ from kvstore.documents.properties import Path, dotnet_name, shown
 
 DOTNET: Final = "dotnet"
 
-_OVERRIDDEN: Final = object()
+_OVERRIDDEN = sentinel("_OVERRIDDEN")
 
 
 def dotnet_settings(

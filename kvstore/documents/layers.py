@@ -39,7 +39,7 @@ from kvstore.documents.values import (
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
 """Without a schema or a type, a key with one of these endings holds a document."""
 NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
-UNCHECKED: Final = object()
+UNCHECKED = sentinel("UNCHECKED")
 """A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")

@@ -4,7 +4,6 @@ import asyncio
 import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
@@ -47,7 +46,7 @@ class ListeningSockets(NamedTuple):
     plain: tuple[socket.socket, ...]
     secure: tuple[socket.socket, ...] = ()
     tls: IncomingTls | None = None
-    options: Mapping[str, ListenOptions] = MappingProxyType({})
+    options: Mapping[str, ListenOptions] = frozendict()
 
     def by_options(self) -> dict[ListenOptions, ListeningSockets]:
         """Group the sockets by their options."""

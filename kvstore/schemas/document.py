@@ -24,7 +24,7 @@ DOCUMENT_SECONDS: Final = 10.0
 TOO_SLOW: Final = f"building it took more than {DOCUMENT_SECONDS:g} s; use longer prefixes"
 
 _UNKNOWN_KEY_RULES: Final = ("additionalProperties", "unevaluatedProperties")
-_MISSING: Final = object()
+_MISSING = sentinel("_MISSING")
 
 
 class InvalidDocument(ValueError):

@@ -71,4 +71,4 @@ class ParsedLayer(NamedTuple):
     values: Mapping[bytes, Any]
     nested: Sequence[bytes]
     is_inherited: bool = False
-    hints: Mapping[bytes, str] = {}
+    hints: Mapping[bytes, str] = frozendict()

@@ -95,7 +95,7 @@ class PolicyValidator:
         values: Mapping[bytes, Any],
         nested: Sequence[bytes],
         limit: TimeLimit,
-        hints: Mapping[bytes, str] = {},
+        hints: Mapping[bytes, str] = frozendict(),
     ) -> list[Violation]:
         """Check the rules that span keys, by validating the prefix as one object.
 

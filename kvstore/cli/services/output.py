@@ -5,7 +5,6 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from types import MappingProxyType
 from typing import Any, Final
 
 import msgspec
@@ -75,7 +74,7 @@ class ChangePrinter:
         look_up: Callable[[], Mapping[bytes, str]],
         *,
         passing: bool,
-        kept: Mapping[bytes, Item] = MappingProxyType({}),
+        kept: Mapping[bytes, Item] = frozendict(),
     ) -> None:
         self._kept = kept
         self._look_up = look_up

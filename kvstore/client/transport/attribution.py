@@ -49,7 +49,9 @@ def checked(message: str, *, force: bool) -> Iterator[None]:
         _HEADERS.reset(token)
 
 
-def _add(texts: Mapping[str, str], encoded: Mapping[str, str] = {}) -> Token[Mapping[str, str]]:
+def _add(
+    texts: Mapping[str, str], encoded: Mapping[str, str] = frozendict()
+) -> Token[Mapping[str, str]]:
     # Command-line arguments that are not valid UTF-8 contain surrogates.
     quoted = {name: quote(text, safe="", errors="replace") for name, text in texts.items() if text}
     return _HEADERS.set({**attribution_headers(), **quoted, **encoded})

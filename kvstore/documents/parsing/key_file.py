@@ -56,7 +56,7 @@ class Document(NamedTuple):
     values: abc.Mapping[bytes, bytes]
     is_exact: bool = False
     has_masks: bool = False
-    hints: abc.Mapping[bytes, str] = {}
+    hints: abc.Mapping[bytes, str] = frozendict()
 
 
 def write_document(document: Document) -> bytes:

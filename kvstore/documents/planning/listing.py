@@ -52,7 +52,7 @@ class Listing(NamedTuple):
     revision: int
     items: Mapping[bytes, StoredValue]
     warnings: Sequence[str] = ()
-    hints: Mapping[bytes, str] = {}
+    hints: Mapping[bytes, str] = frozendict()
 
     @classmethod
     def of(cls, state: PrefixStateResponse) -> Listing:

@@ -46,14 +46,14 @@ class SourceKeys(NamedTuple):
     is_prefix_inferred: bool = False
     has_masks: bool = False
     has_types: bool = False
-    hints: Mapping[bytes, str] = {}
+    hints: Mapping[bytes, str] = frozendict()
     commit: str = ""
     subject: Callable[[], str] = str
     baseline: Baseline | None = None
     quoted: Collection[bytes] = ()
     split_file: str = ""
-    contents: Mapping[bytes, bytes] = {}
-    modes: Mapping[bytes, int] = {}
+    contents: Mapping[bytes, bytes] = frozendict()
+    modes: Mapping[bytes, int] = frozendict()
     stamp: Stamp | None = None
     history: SourceHistory | None = None
     untouched: Collection[bytes] = ()

@@ -12,7 +12,6 @@ from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -78,7 +77,7 @@ class PrefixCache:
         db: AsyncStore,
         prefix: str,
         on_changed: Changed,
-        overrides: Mapping[bytes, bytes] = MappingProxyType({}),
+        overrides: Mapping[bytes, bytes] = frozendict(),
     ) -> None:
         self._db = db
         self._overrides = overrides

@@ -12,7 +12,7 @@ from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCal
 from kvstore.member.rpc.context import CallContext
 from kvstore.util.cycles import copy_of, drop_frames
 
-_NOTHING: Final = object()
+_NOTHING = sentinel("_NOTHING")
 _EXPECTED_ERRORS: Final = (KvError, asyncio.CancelledError)
 """Outcomes whose tracebacks nobody logs."""
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar
 from typing import Any, Final
 
-REPLY_PENDING: Final = object()
+REPLY_PENDING = sentinel("REPLY_PENDING")
 """Yielded by a coroutine that has arranged for a reply callback to call ``resume``."""
 
 RUNNING: Final[ContextVar[EagerRun | None]] = ContextVar("eager_run", default=None)

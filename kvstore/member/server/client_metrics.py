@@ -39,8 +39,8 @@ def clients(
     counts: Counters,
     connections: ConnectionLimit,
     lanes: Sequence[Lane] = (),
-    operations: Mapping[str, OperationCounts] = {},
-    entry_timeouts: Mapping[str, int] = {},
+    operations: Mapping[str, OperationCounts] = frozendict(),
+    entry_timeouts: Mapping[str, int] = frozendict(),
 ) -> Clients:
     """Total the calls of each method."""
     methods = [

@@ -67,7 +67,7 @@ class RoutingTable:
 
     services: KnownServices = field(default_factory=lambda: KnownServices("internal"))
     routes: Routes = field(default_factory=Routes)
-    invalid: Mapping[str, InvalidRoute] = field(default_factory=dict)
+    invalid: Mapping[str, InvalidRoute] = frozendict()
     auth_services: AuthServices = field(default_factory=AuthServices)
     access: AccessIndex = field(init=False)
     """The rules of ``routes`` and ``invalid``."""

@@ -52,7 +52,7 @@ class ExportResult(NamedTuple):
     kept: Sequence[str]
     hint: str = _PRUNE_HINT
     ignored: Sequence[str] = ()
-    values: Mapping[bytes, bytes] = {}
+    values: Mapping[bytes, bytes] = frozendict()
     left: Collection[bytes] = ()
     edits: Sequence[bytes] = ()
 

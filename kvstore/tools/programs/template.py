@@ -39,7 +39,7 @@ _LOADS: Final[tuple[type[nodes.Stmt], ...]] = (
 )
 _CHECKSUM: Final = "kvstore-checksum-5f0c9a7e"
 """Stands for the checksum until the rest of the output is known."""
-_REQUIRED: Final = object()
+_REQUIRED = sentinel("_REQUIRED")
 
 
 class _Sandbox(ImmutableSandboxedEnvironment):

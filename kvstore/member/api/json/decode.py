@@ -40,7 +40,7 @@ _RANGES: Final = {
 _NUMBER: Final = re.compile(r"(-?)(0|[1-9][0-9]*)(?:\.([0-9]+))?(?:[eE]([+-]?[0-9]{1,4}))?")
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
 _EXCERPT_MAX: Final = 40
-_ABSENT: Final = object()
+_ABSENT = sentinel("_ABSENT")
 
 
 class Malformed(KvError):

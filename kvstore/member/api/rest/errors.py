@@ -161,7 +161,7 @@ def error_fields(error: KvError) -> RestError:
 
 
 def rest_violations(
-    violations: Iterable[Violation], lines: Mapping[bytes, int] = {}
+    violations: Iterable[Violation], lines: Mapping[bytes, int] = frozendict()
 ) -> list[RestViolation]:
     """Convert violations to their REST form, with the lines of their keys in a request's body."""
     return [
