@@ -180,7 +180,7 @@ class RaftNode:
         """
         core = self._core
         possible = core.membership.undecided(core.commit_index)
-        return tuple(sorted({node for each in possible for node in each.members()}))
+        return tuple(sorted({*each.members() for each in possible}))
 
     @property
     def configuration_is_committed(self) -> bool:

@@ -93,7 +93,7 @@ class CheckDefinition(Definition):
         self.seconds("DeregisterCriticalServiceAfter")
         if self.kind != "ttl":
             self.target()
-        values = "".join(value for values in self.Header.values() for value in values)
+        values = "".join(*values for values in self.Header.values())
         if not (all(map(_TOKEN.fullmatch, (self.Method, *self.Header))) and values.isprintable()):
             raise AgentError("Invalid check: Method or Header contains an invalid character")
         if {"content-length", "transfer-encoding"} & set(map(str.lower, self.Header)):

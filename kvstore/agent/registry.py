@@ -297,7 +297,7 @@ class Registry:
         service_id = new.definition.ID
         if old is not None and old.key == new.key:
             new.is_drained, new.revision = old.is_drained, old.revision
-        others = {name for s in self.services.values() if s is not old for name in s.checks}
+        others = {*s.checks for s in self.services.values() if s is not old}
         for definition in added:
             name = definition.CheckID
             if name in others:

@@ -144,7 +144,7 @@ SECTIONS: Final = {
 }
 """The commands under each heading of the help."""
 
-COMMANDS: Final = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+COMMANDS: Final = {**section for section in SECTIONS.values()}
 
 EVERYDAY: Final = (
     "cluster", "put", "get", "del", "tree", "edit", "apply", "history", "undo", "run",

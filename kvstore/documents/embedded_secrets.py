@@ -19,7 +19,7 @@ _NESTING: Final = re.compile(rb"[/\[]")
 
 def possible_holders(prefix: bytes) -> list[bytes]:
     """Return the keys whose values could contain what a policy's prefix names."""
-    ends = {end for each in _NESTING.finditer(prefix) for end in each.span()}
+    ends = {*each.span() for each in _NESTING.finditer(prefix)}
     return [prefix[:end] for end in sorted(ends) if may_hold(prefix[:end], prefix)]
 
 

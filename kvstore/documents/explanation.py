@@ -58,7 +58,7 @@ def _disagreements(parsed: ParsedLayers) -> Iterator[str]:
     except ValueError as error:
         yield f"the flat formats cannot merge these layers: {error}"
         return
-    for origin, setting in dict(chain(*(each.items() for each in results.values()))).items():
+    for origin, setting in {**each for each in results.values()}.items():
         if missing := [formats for formats, result in results.items() if origin not in result]:
             yield (
                 f"{_subject(setting)} has no effect in {', '.join(missing)}, but has in the other "

@@ -64,9 +64,7 @@ def item_paths(items: Iterable[Item], tick: Callable[[], None]) -> set[ItemPath]
 
 
 def _plain_values(items: Iterable[Item], tick: Callable[[], None]) -> dict[ItemPath, Any]:
-    return dict(
-        pair for item in items for pair in _walk(item.value, _split(item_steps(item.name)), tick)
-    )
+    return dict(*_walk(item.value, _split(item_steps(item.name)), tick) for item in items)
 
 
 def _walk(value: Any, path: ItemPath, tick: Callable[[], None]) -> Iterator[tuple[ItemPath, Any]]:

@@ -235,7 +235,7 @@ class Merge:
                 self.item_problems.append(ItemProblem(first, whole, 0))
             steps = {item_steps(each.name) for each in group}
             return group, [old for old in earlier if item_steps(old.name) in steps]
-        keys = tuple(dict.fromkeys(key for each in sources for key in each.keys))
+        keys = tuple(dict.fromkeys(*each.keys for each in sources))
         depth = next(at for at, name in enumerate(first.path) if item_steps(name))
         path = (*first.path[:depth], list_name(first.path[depth]))
         # The same layer may have an object with the list's name.

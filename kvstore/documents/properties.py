@@ -147,9 +147,7 @@ def similar_paths(paths: Iterable[Path]) -> list[Path]:
         owners[name].append(path)
         if list_name(name) != name:
             lists.add(list_name(name))
-    return [
-        path for name, group in owners.items() if len(group) > 1 or name in lists for path in group
-    ]
+    return [*group for name, group in owners.items() if len(group) > 1 or name in lists]
 
 
 def shown(path: ItemPath) -> str:

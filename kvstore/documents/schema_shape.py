@@ -49,14 +49,14 @@ class Shape:
             if not isinstance(schema, dict) or id(schema) in seen:
                 continue
             seen.add(id(schema))
-            nested = [each for word in ("anyOf", "oneOf", "allOf") for each in schema.get(word, ())]
+            nested = [*schema.get(word, ()) for word in ("anyOf", "oneOf", "allOf")]
             if "$ref" in schema:
                 nested.append(definitions.get(schema["$ref"].removeprefix("#/$defs/"), {}))
             pending += nested
             self._schemas.append(schema)
             if not nested:
                 named.append(_types(schema))
-        self.types = frozenset[str]().union(*named) if named and all(named) else None
+        self.types = frozenset(*each for each in named) if named and all(named) else None
         self.names_type = self.types is not None
 
     @property

@@ -143,7 +143,7 @@ def open_sockets(
     entries += [("--listen-public", each, True) for each in public]
     parsed = [_read_options(name, text, is_public=is_public) for name, text, is_public in entries]
     opened = [_open(name, text.partition(",")[0]) for name, text, _ in entries]
-    configured = [each for sockets in opened for each in sockets]
+    configured = [*sockets for sockets in opened]
     plain: list[socket.socket] = []
     secure: list[socket.socket] = []
     options: dict[str, ListenOptions] = {}

@@ -25,7 +25,7 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
     if future := [each.url for each in client.endpoints if each.has_future_certificate]:
         yield _future_certificates(future)
     # The members' own findings explain these endpoints.
-    full = {url for it in cluster.members if it.is_at_connection_limit for url in it.client_urls}
+    full = {*it.client_urls for it in cluster.members if it.is_at_connection_limit}
     unreachable = [
         each
         for each in client.endpoints
@@ -107,8 +107,8 @@ def _some_unreachable(
 ) -> Iterator[Problem]:
     """Report the unreachable endpoints, except those of members that are reported as down."""
     down = [member for member in cluster.members if not member.reachable]
-    reported = {url for member in down for url in member.client_urls}
-    advertised = {url for member in cluster.members for url in member.client_urls}
+    reported = {*member.client_urls for member in down}
+    advertised = {*member.client_urls for member in cluster.members}
     for each in unreachable:
         if each.is_protocol_error:
             yield _unreachable_endpoint(cluster, each)
@@ -119,7 +119,7 @@ def _some_unreachable(
 
 
 def _unreachable_endpoint(cluster: ClusterHealth, endpoint: EndpointStatus) -> Problem:
-    urls = [url for member in cluster.members for url in member.client_urls]
+    urls = [*member.client_urls for member in cluster.members]
     down = [member.display_name for member in cluster.members if not member.reachable]
     if endpoint.is_protocol_error:
         hint = _PROTOCOL_HINT

@@ -172,7 +172,7 @@ def peer_port(member: MemberHealth) -> Iterator[Problem]:
 
 
 def _errors_about(cluster: ClusterHealth, member: MemberHealth) -> list[tuple[str, str]]:
-    return [error for other in cluster.members for error in _errors_from(other, member)]
+    return [*_errors_from(other, member) for other in cluster.members]
 
 
 def _errors_from(reporter: MemberHealth, peer: MemberHealth) -> list[tuple[str, str]]:

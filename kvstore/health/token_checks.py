@@ -16,7 +16,7 @@ TOKENS_REPORTED_MAX: Final = 20
 
 def check_tokens(cluster: ClusterHealth) -> Iterator[Problem]:
     """Report each token once, whichever members have seen it used."""
-    tokens = [token for member in cluster.members for token in member.tokens]
+    tokens = [*member.tokens for member in cluster.members]
     soonest: dict[str, TokenExpiry] = {}
     for token in sorted(tokens, key=lambda token: token.seconds_left):
         if token.seconds_left < TOKEN_WARNING_SECONDS:

@@ -307,7 +307,7 @@ async def _replay(node: Node) -> None:
 def _warn_of_insecure_settings(node: Node) -> None:
     """Warn of security settings that the replayed state shows to be ineffective."""
     config = node.config
-    urls = [url for each in node.view.roster.listed() for url in each.peerURLs]
+    urls = [*each.peerURLs for each in node.view.roster.listed()]
     if node.view.is_encrypted and len(urls) > 1 and any(url[:5] == "http:" for url in urls):
         log.warning("entries and snapshots travel unencrypted: use https peer URLs")
     has_password = config.initial_root_password_hash or config.initial_root_password_file

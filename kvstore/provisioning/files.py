@@ -157,7 +157,7 @@ def creating(files: Mapping[Path, bytes]) -> Iterator[None]:
                 file.write(data)
                 file.flush()
                 sync_file(descriptor)
-        for directory in dict.fromkeys(each for path in files for each in path.parents[:2]):
+        for directory in dict.fromkeys(*path.parents[:2] for path in files):
             # A parent may be unreadable, which does not make the files unusable.
             with contextlib.suppress(PermissionError):
                 sync_directory(directory)

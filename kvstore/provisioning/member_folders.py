@@ -42,7 +42,7 @@ def is_for_joining(folder: Path, peer_url: str, members: Iterable[Member]) -> bo
     config = config_of(folder)
     if config is None or config.initial_cluster_state != "existing":
         return False
-    known_urls = [url for urls in config.initial_cluster.values() for url in urls]
+    known_urls = [*urls for urls in config.initial_cluster.values()]
     is_current = all(have_common_url(known_urls, row.peerURLs) for row in members)
     return is_current and have_common_url([peer_url], config.own_peer_urls)
 
@@ -54,7 +54,7 @@ def obsolete_config(folder: Path, members: Iterable[Member]) -> ServerConfig:
         ConfigError: It is not a member's folder, or its member has yet to start.
     """
     config = config_of(folder)
-    unstarted = [url for row in members if not row.name for url in row.peerURLs]
+    unstarted = [*row.peerURLs for row in members if not row.name]
     if config is None or have_common_url(config.own_peer_urls, unstarted):
         raise ConfigError(f"{folder} already exists; nothing was changed")
     return config

@@ -107,7 +107,7 @@ def _cause(findings: Sequence[Finding]) -> str:
     if first.cause is Doubt.NO_INSTANCE_LEFT:
         exits = f"{some_of(first.names)} exited, and " if first.names else ""
         return f"{exits}no instance that the change affects is left"
-    alike = (name for each in findings if each.cause is first.cause for name in each.names)
+    alike = (*each.names for each in findings if each.cause is first.cause)
     reason = _REASONS[first.cause].format(
         finding=first,
         names=some_of(first.names),

@@ -194,9 +194,7 @@ def explain(
         if denial:
             warnings.insert(0, f"allowed clients get 503: {decision.title}. {decision.detail}")
         services = dict.fromkeys(share.service for share in shares) or _called(table, head)
-        instances = [
-            reason for name in services for reason in _instances(table, name, None, {}, shares)
-        ]
+        instances = [*_instances(table, name, None, {}, shares) for name in services]
     else:
         service = decision.service
         decision, notes = _with_working_version(decision, unhealthy or {})

@@ -129,7 +129,7 @@ class Checker:
             except TimeLimitExceeded:
                 return [*violations, _too_slow(values[done].key, SLOW_SECONDS)]
             done += len(results)
-            violations += [violation for result in results for violation in result]
+            violations += [*result for result in results]
         return violations
 
     async def check_layers(

@@ -78,9 +78,7 @@ def build_document(
         ValueError: A value cannot be parsed, or the format cannot represent the result.
         TimeLimitExceeded: The time is up.
     """
-    mounts = [
-        mount for each in layers for mount in _mounts(each.prefix, policies, validator_of, limit)
-    ]
+    mounts = [*_mounts(each.prefix, policies, validator_of, limit) for each in layers]
 
     def validate(document: dict[str, Any]) -> None:
         violations = []
@@ -111,7 +109,7 @@ def explain_document(
     compares_formats: bool = True,
 ) -> Explanation:
     """Like ``build_document``, but return the settings, even if they violate a schema."""
-    mounts = [at for each in layers for at in _mounts(each.prefix, policies, validator_of, limit)]
+    mounts = [*_mounts(each.prefix, policies, validator_of, limit) for each in layers]
     shape, shared = _shape(mounts, validator_of), _shared(cache, mounts, limit)
     return explain(
         layers, shape, format_name, limit.tick, shared, compares_formats=compares_formats

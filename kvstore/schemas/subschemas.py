@@ -101,7 +101,7 @@ class Navigator:
             for keyword in ("anyOf", "oneOf"):
                 options = [self._types(each, known) for each in node.get(keyword, ())]
                 if options and None not in options:
-                    limits.append(frozenset().union(*filter(None, options)))
+                    limits.append(frozenset(*types for types in options if types))
             sets = [types for types in limits if types is not None]
             known[id(node)] = frozenset.intersection(*sets) if sets else None
         return known[id(node)]

@@ -171,7 +171,7 @@ def _map_group(client: Client, group: Group, role: str) -> None:
     issuer = next(each for each in client.issuer_list().issuers if each.name == group.issuer)
     claims = [t.ClaimMatch(GROUPS_CLAIM, group.name)]
     same = [each for each in issuer.mappings if (each.subject, each.claims) == ("", claims)]
-    roles = {name for mapping in same for name in mapping.roles}
+    roles = {*mapping.roles for mapping in same}
     if role not in roles:
         others = [each for each in issuer.mappings if each not in same]
         mapping = t.RoleMapping("", claims, sorted({*roles, role}))

@@ -17,7 +17,7 @@ Its *state* adds the requests that it serves: an instance that passes is ``eject
 gateways avoid it because its requests have failed.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -152,7 +152,7 @@ def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], 
     if not groups:
         return Verdicts(last_failing=failed_by_most(list(processes.values())))
     failing, starting, tied = set[bytes](), set[bytes](), set[bytes]()
-    for name in _union(each.unhealthy | each.starting for group in groups for each in group):
+    for name in {*(each.unhealthy | each.starting) for group in groups for each in group}:
         key = name.encode()
         revision = created(key)
         fails = sum(any(name in each.unhealthy for each in group) for group in groups)
@@ -175,7 +175,7 @@ def ejections(processes: Mapping[bytes, CheckResults]) -> frozenset[bytes]:
     instance, unless most gateways agree.
     """
     groups, ejected = _by_gateway(processes), set[bytes]()
-    for name in _union(each.aside for group in groups for each in group):
+    for name in {*each.aside for group in groups for each in group}:
         voters = [group for group in groups if not any(name in each.unhealthy for each in group)]
         votes = sum(any(name in each.aside for each in group) for group in voters)
         if 2 * len(voters) < len(groups) or 2 * votes >= len(voters):
@@ -205,10 +205,6 @@ def failed_by_most(processes: Sequence[CheckResults]) -> frozenset[bytes]:
     """Return the keys of the instances that more than half of the processes fail."""
     return frozenset(
         name.encode()
-        for name in _union(each.unhealthy for each in processes)
+        for name in {*each.unhealthy for each in processes}
         if 2 * sum(name in each.unhealthy for each in processes) > len(processes)
     )
-
-
-def _union(sets: Iterable[frozenset[str]]) -> frozenset[str]:
-    return frozenset[str]().union(*sets)

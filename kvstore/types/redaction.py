@@ -79,7 +79,7 @@ def without_details(failure: str, note: str) -> str:
 
 
 def _mark(text: str, values: list[bytes], marks: bytearray) -> None:
-    forms = dict.fromkeys(form for value in values for form in _forms(value))
+    forms = dict.fromkeys(*_forms(value) for value in values)
     everything = "\0".join(forms)
     for start in range(len(text) - FRAGMENT_LENGTH + 1):
         if text[start : start + FRAGMENT_LENGTH] in everything:

@@ -110,6 +110,6 @@ def _grouped(
             groups.setdefault(problem, []).append(instance.display_name)
     problems = list(groups.items())
     warnings = [f"{some_of(names)}: {problem}" for problem, names in problems[:WARNINGS_MAX]]
-    if others := [name for _, names in problems[WARNINGS_MAX:] for name in names]:
+    if others := [*names for _, names in problems[WARNINGS_MAX:]]:
         warnings.append(f"{some_of(others)}: the same applies to other files or users")
     return warnings

@@ -97,7 +97,7 @@ def encryption_options[T](function: Callable[..., T]) -> Callable[..., T]:
 
 def _parse_recipients(_context: object, _option: object, keys: Sequence[str]) -> list[Any]:
     try:
-        return [recipient for text in keys for recipient in parse_recipients(text)]
+        return [*parse_recipients(text) for text in keys]
     except ConfigError as error:
         raise click.BadParameter(str(error)) from error
 

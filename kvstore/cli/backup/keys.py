@@ -35,7 +35,7 @@ def reading_keys(key_files: Sequence[str], config: ServerConfig | None = None) -
     Raises:
         ConfigError: A file is invalid, or encrypted data would be written unencrypted by omission.
     """
-    keys = [key for path in key_files for key in read_keys(path, _read, _FLAG)]
+    keys = [*read_keys(path, _read, _FLAG) for path in key_files]
     if config is not None:
         if key_files and not config.encryption_key_file:
             raise ConfigError(

@@ -241,7 +241,7 @@ class ClientCommand(pflag.FlagsCommand):
 
     def _global_options(self) -> list[click.Option]:
         """Return the global options, without the spellings that the command's own options use."""
-        own = {spelling for param in self.params for spelling in param.opts}
+        own = {*param.opts for param in self.params}
         return [
             option if own.isdisjoint(option.opts) else _without_spellings(option, own)
             for option in OPTIONS

@@ -74,7 +74,7 @@ def target_client(client: Client, *, cluster: bool) -> Iterator[Client]:
     if not cluster:
         yield client
         return
-    urls = [url for member in client.member_list().members for url in member.clientURLs]
+    urls = [*member.clientURLs for member in client.member_list().members]
     if not urls:
         raise click.ClickException("no member has published its client URLs yet")
     with client.clone(urls) as all_members:

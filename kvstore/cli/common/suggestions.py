@@ -148,7 +148,7 @@ def alternative_gateway_command(arguments: Sequence[str]) -> str:
 
 def synonyms_of(name: str) -> list[str]:
     """Return the names that mean the same as a command's, the most likely first."""
-    return [each for group in _SYNONYMS if name in group for each in group]
+    return [*group for group in _SYNONYMS if name in group]
 
 
 def alternative_option(typed: str, options: Collection[str]) -> str:

@@ -19,10 +19,9 @@ class GoFlagsCommand(CommandWithExample):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Give each option two dashes, leaving values that begin with a dash unchanged."""
         with_value = {
-            name
+            *option.opts
             for option in self.params
             if isinstance(option, click.Option) and not _may_stand_alone(option)
-            for name in option.opts
         }
         try:
             return super().parse_args(ctx, _doubled(args, with_value))

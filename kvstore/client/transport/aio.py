@@ -277,7 +277,7 @@ class LoopState:
 
     async def close(self) -> None:
         """Close the idle connections."""
-        connections = [each for pool in self.pools.values() for each in pool.clear()]
+        connections = [*pool.clear() for pool in self.pools.values()]
         for connection in connections:
             await connection.wait_closed()
 

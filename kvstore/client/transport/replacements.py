@@ -89,7 +89,7 @@ class Replacements:
         self, configured: Sequence[str], members: Sequence[Member], list_members: ListMembers
     ) -> None:
         listed = _origins(configured)
-        advertised = _origins(url for member in members for url in member.clientURLs)
+        advertised = _origins(*member.clientURLs for member in members)
         removed = (listed & self._advertised) - advertised
         self._advertised = advertised | removed
         candidates = [
@@ -126,7 +126,7 @@ class Replacements:
 def _is_advertised_by_sender(url: str, response: MemberListResponse) -> bool:
     assert response.header is not None, "response has no header"
     sender = response.header.member_id
-    own = (url for each in response.members if sender == each.ID for url in each.clientURLs)
+    own = (*each.clientURLs for each in response.members if sender == each.ID)
     return _origins([url]) <= _origins(own)
 
 

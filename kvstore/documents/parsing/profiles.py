@@ -150,7 +150,7 @@ def _properties(table: Table) -> Iterator[tuple[str, Path, Entry]]:
 def _condition(table: Table) -> str:
     """Return a document's profile expressions, separated by commas."""
     entries = (entry for name, _, entry in _properties(table) if name in _CONDITIONS)
-    return ",".join(text for entry in entries for text in _strings(entry))
+    return ",".join(*_strings(entry) for entry in entries)
 
 
 def _strings(entry: Entry) -> list[str]:

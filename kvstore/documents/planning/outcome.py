@@ -78,7 +78,7 @@ def check_outcome(
     except _TooLargeError:
         return ["the document is too large to check whether /v1/config can serve it"]
     if repeat:
-        formats = ", ".join(name for each in broken for name in each.formats)
+        formats = ", ".join(*each.formats for each in broken)
         raise ConfigError(
             f"a property would be set twice: {repeat}, and /v1/config could not serve the "
             f"document in {formats}; remove one"

@@ -61,7 +61,7 @@ def _keeps_hint(original: Leaf, new: Leaf) -> bool:
 
 def _is_exported_as(original: Leaf, group: Sequence[Leaf]) -> bool:
     try:
-        return _exported(original) == [each for leaf in group for each in _exported(leaf)]
+        return _exported(original) == [*_exported(leaf) for leaf in group]
     except UnicodeError:
         return False
 

@@ -243,9 +243,8 @@ def families(counts: Counts) -> Iterator[Family]:
         "histogram",
         "Time from receiving the request head to sending the last byte of the response.",
         [
-            sample
+            *_histogram(label_pairs(route=route), it.counts, it.seconds)
             for route, it in by_route.items()
-            for sample in _histogram(label_pairs(route=route), it.counts, it.seconds)
         ],
     )
     yield Family(
@@ -253,11 +252,8 @@ def families(counts: Counts) -> Iterator[Family]:
         "histogram",
         "Time spent waiting for instances, by service.",
         [
-            sample
+            *_histogram(label_pairs(service=service), it.upstream_counts, it.upstream_seconds)
             for service, it in by_service.items()
-            for sample in _histogram(
-                label_pairs(service=service), it.upstream_counts, it.upstream_seconds
-            )
         ],
     )
     yield from _other_families(counts)

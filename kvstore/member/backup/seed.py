@@ -72,7 +72,7 @@ def with_former_voters(config: ServerConfig, members: Sequence[Member]) -> Serve
 
     A member's settings list the members at its first start, which may all have been replaced.
     """
-    own_urls = [url for each in members if each.name == config.name for url in each.peerURLs]
+    own_urls = [*each.peerURLs for each in members if each.name == config.name]
     if not have_common_url(own_urls, config.own_peer_urls):
         return config
     voters = {each.name or f"{each.ID:x}": each.peerURLs for each in members if not each.isLearner}

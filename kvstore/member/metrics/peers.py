@@ -27,9 +27,8 @@ class Parts(NamedTuple):
 
 def _round_trips(parts: Parts) -> Samples:
     return [
-        sample
+        *histogram_samples(trips, To=f"{member:x}")
         for member, trips in sorted(parts.driver.round_trips.by_member.items())
-        for sample in histogram_samples(trips, To=f"{member:x}")
     ]
 
 

@@ -40,9 +40,8 @@ def _counts(label: str, read: Callable[[MemberTransfers], int]) -> Callable[[Par
 
 def _seconds(label: str) -> Callable[[Parts], Samples]:
     return lambda parts: [
-        sample
+        *histogram_samples(transfer.succeeded, **{label: member})
         for member, transfer in _transfers(parts, label)
-        for sample in histogram_samples(transfer.succeeded, **{label: member})
     ]
 
 

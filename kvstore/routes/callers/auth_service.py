@@ -153,7 +153,7 @@ class AuthServices:
 
     def granting(self, groups: Iterable[str]) -> tuple[AuthService, ...]:
         """Return the auth services that grant any of these groups, sorted by name."""
-        names = {name for group in groups for name in self._by_group.get(group, ())}
+        names = {*self._by_group.get(group, ()) for group in groups}
         return tuple([self.by_name[name] for name in sorted(names)])
 
     def passed_headers(self, groups: Collection[str]) -> frozenset[bytes]:
@@ -164,7 +164,7 @@ class AuthServices:
 
     def to_ask(self, all_rules: Iterable[AccessRules]) -> tuple[AuthService, ...]:
         """Return the auth services that the routes with these ``allow`` ask."""
-        return self.granting([group for rules in all_rules for group in rules.groups])
+        return self.granting([*rules.groups for rules in all_rules])
 
 
 def several_services_error(services: Iterable[AuthService]) -> GatewayError:

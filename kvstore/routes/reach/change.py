@@ -33,7 +33,7 @@ class RouteChange:
         corrected = {
             name: it for name, it in self.new.items() if it.has_allow and name in table.invalid
         }
-        services = {it for each in (*self.old.values(), *self.new.values()) for it in each.services}
+        services = {*each.services for each in (*self.old.values(), *self.new.values())}
         self.before = Prober(table.with_routes(corrected) if corrected else table, services)
         self.after = Prober(table.with_routes(routes), services)
 

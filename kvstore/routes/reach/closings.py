@@ -14,7 +14,7 @@ from kvstore.routes.table.routes import GatewayRoute
 def closed_routes(change: RouteChange) -> Iterator[str]:
     """Describe each stored route without ``allow`` that a new rule closes."""
     before, after = change.before, change.after
-    services = {it for route in change.new.values() if route.policy.rules for it in route.services}
+    services = {*route.services for route in change.new.values() if route.policy.rules}
     for name, route in sorted(after.routes.items()):
         old = before.routes.get(name)
         if old is None or old.has_allow or route.has_allow or services.isdisjoint(route.services):
@@ -32,7 +32,7 @@ def closed_routes(change: RouteChange) -> Iterator[str]:
 def closed_exceptions(change: RouteChange) -> Iterator[str]:
     """Describe each route without ``allow`` that would reject callers inside an open route."""
     table = change.after.table
-    services = {it for route in change.new.values() for it in route.services}
+    services = {*route.services for route in change.new.values()}
     closed: dict[str, Sample] = {}
     for service in sorted(services & table.routes.closed.keys()):
         routes = table.routes.by_service[service]
@@ -42,10 +42,9 @@ def closed_exceptions(change: RouteChange) -> Iterator[str]:
         methods = table.access.of_service(service).methods()
         for route in (it for it in routes if not it.has_allow and not it.is_by_name):
             samples = (
-                variant
+                *sample.with_methods(methods)
                 for other in entrances.near(route.conditions)
                 for sample in common_requests(route.conditions, other, change.after.depth)
-                for variant in sample.with_methods(methods)
             )
             if found := next((it for it in samples if _is_closed(change, route, it)), None):
                 closed.setdefault(route.name, found)

@@ -21,11 +21,10 @@ class Entrances:
     def __init__(self, table: RoutingTable, service: str, *, only_open: bool = False) -> None:
         routes = table.routes.by_service.get(service, ())
         entrances = calls_by_name(table.services, service) + [
-            entrance
+            *entrances_of(table.services, route)
             for route in routes
             if not route.is_by_name and service in route.used_services
             if route.admits_anyone or not only_open
-            for entrance in entrances_of(table.services, route)
         ]
         self._by_forwarded = PathIndex((each.forwarded, each) for each in entrances)
         self._all: PathIndex[Conditions] = PathIndex()

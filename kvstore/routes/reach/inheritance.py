@@ -39,7 +39,7 @@ class Example(NamedTuple):
 def inherited_rules(table: RoutingTable) -> list[Inheritance]:
     """Return the rules that each route inherits, sorted by route. It needs no instances."""
     search = InheritanceSearch(table)
-    return [it for _, route in sorted(table.routes.by_name.items()) for it in search.of(route)]
+    return [*search.of(route) for _, route in sorted(table.routes.by_name.items())]
 
 
 def whole_rules(prober: Prober, route: GatewayRoute) -> Iterator[str]:

@@ -50,6 +50,6 @@ class PathIndex[T]:
         for part in pattern.parts:
             for node in nodes:
                 yield from node.open
-            nodes = [child for node in nodes for child in node.matching(part)]
+            nodes = [*node.matching(part) for node in nodes]
         for node in nodes:
             yield from node.all if pattern.is_open else node.exact + node.open

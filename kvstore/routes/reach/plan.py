@@ -19,7 +19,7 @@ def plan_lines(change: RouteChange) -> Iterator[str]:
     """Yield who can call each changed route, and who loses access through an inherited rule."""
     suffix = change.before.table.services.suffix
     routes = change.before.routes.values()
-    public = {it for route in routes if route.is_public(suffix) for it in route.used_services}
+    public = {*route.used_services for route in routes if route.is_public(suffix)}
     for name in change.names:
         old, new = change.old.get(name), change.new.get(name)
         clauses = list(dict.fromkeys(_effects(change, old, new)))
@@ -78,7 +78,7 @@ def _new_inheritances(change: RouteChange) -> Iterator[str]:
     """Describe the rules that each written route inherits, and the effect of each written rule."""
     table = change.after.table
     all_rules, written_rules = InheritanceSearch(table), InheritanceSearch(table, change.new.keys())
-    services = {service for route in change.new.values() for service in route.services}
+    services = {*route.services for route in change.new.values()}
     for name, route in sorted(change.after.routes.items()):
         if services.isdisjoint(route.services):
             continue

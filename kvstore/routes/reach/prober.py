@@ -96,7 +96,7 @@ class Prober:
     """
 
     def __init__(self, table: RoutingTable, services: Iterable[str] = ()) -> None:
-        targets = {target for route in table.routes.by_name.values() for target in route.targets}
+        targets = {*route.targets for route in table.routes.by_name.values()}
         instances = {}
         for target in (*targets, *map(RouteTarget, services)):
             name = f"v{target.version.encode().hex()}"

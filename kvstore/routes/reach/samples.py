@@ -114,7 +114,7 @@ def entrances_of(services: KnownServices, route: GatewayRoute) -> list[Entrance]
     conditions = [route.conditions]
     if not route.conditions.hosts:
         # On its services' own hosts, it does not compete with the routes to other services.
-        hosts = tuple(it for name in sorted(route.services) for it in services.hosts_of(name))
+        hosts = tuple(*services.hosts_of(name) for name in sorted(route.services))
         conditions.append(replace(route.conditions, hosts=hosts))
     return [Entrance(each, route.rewrite) for each in conditions]
 

@@ -134,7 +134,7 @@ class ServiceRules:
 
     def methods(self) -> list[bytes]:
         """Return the methods that have their own rules, sorted."""
-        return sorted({it for rule in self for it in rule.scope.methods})
+        return sorted({*rule.scope.methods for rule in self})
 
     def add(self, route: str, allow: Rules, scope: Scope, *, is_replaceable: bool = True) -> None:
         """Add a route's ``allow``."""

@@ -125,7 +125,7 @@ class RoutingTable:
         """Return the services that routes send requests or checks to."""
         routes = self.routes.by_name.values()
         asked = self.auth_services.to_ask([it.policy.rules for it in routes if it.policy.rules])
-        used = {name for route in routes for name in route.used_services}
+        used = {*route.used_services for route in routes}
         return used | {each.service for each in asked}
 
     def decide(

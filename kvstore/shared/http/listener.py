@@ -90,7 +90,7 @@ async def open_listeners(
         for listener in opened:
             listener.close()
         raise
-    configured = [each for listener in opened for each in listener.sockets]
+    configured = [*listener.sockets for listener in opened]
     for listener in opened:
         listener.adopt(dual_stack(listener.sockets, configured))
     return opened

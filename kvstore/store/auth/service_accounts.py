@@ -73,7 +73,7 @@ class ServiceAccounts:
             return None
         matches = int(details[1], 16)
         matched = (each for bit, each in enumerate(issuer.mappings) if matches >> bit & 1)
-        return tuple(sorted({role for mapping in matched for role in mapping.roles}))
+        return tuple(sorted({*mapping.roles for mapping in matched}))
 
     def token_of(self, principal: str) -> ServiceToken | None:
         """Return the token that a principal stands for, if any."""

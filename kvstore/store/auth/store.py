@@ -262,7 +262,7 @@ class AuthStore:
 
     def _granted(self, roles: Iterable[str]) -> list[Permission]:
         records = [self._roles[role] for role in roles if role in self._roles]
-        return [permission for record in records for permission in record.permissions]
+        return [*record.permissions for record in records]
 
     # --- changes ---------------------------------------------------------------------------------
 
@@ -325,7 +325,7 @@ class AuthStore:
                 response = TokenRevokeResponse()
             case IssuerSetRequest():
                 issuer = check_issuer(body.issuer)
-                self._require_roles(role for mapping in issuer.mappings for role in mapping.roles)
+                self._require_roles(*mapping.roles for mapping in issuer.mappings)
                 self.services.set_issuer(issuer, self.revision + 1)
                 response = IssuerSetResponse()
             case IssuerDeleteRequest():

@@ -133,9 +133,8 @@ class Restoration:
         # Sample each run at a different offset, or samples of random keys would cluster.
         samples = sorted(
             [
-                key
+                *run[number * _SAMPLE_SHIFT % _SAMPLE_STEP :: _SAMPLE_STEP]
                 for number, run in enumerate(runs)
-                for key in run[number * _SAMPLE_SHIFT % _SAMPLE_STEP :: _SAMPLE_STEP]
             ]
         )
         starts = [0] * len(runs)

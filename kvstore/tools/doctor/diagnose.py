@@ -255,8 +255,8 @@ def _skipping(area: str, skipped: list[str]) -> Iterator[None]:
 def _other_urls(results: Sequence[EndpointHealth]) -> list[str]:
     """Return the members' TCP client URLs that have not been probed yet."""
     probed = {each.seen.url for each in results}
-    members = [member for each in results if each.health for member in each.health.members]
-    urls = dict.fromkeys(url for member in members for url in member.client_urls)
+    members = [*each.health.members for each in results if each.health]
+    urls = dict.fromkeys(*member.client_urls for member in members)
     return [url for url in urls if url not in probed and "://" in url and url[:4] != "unix"]
 
 

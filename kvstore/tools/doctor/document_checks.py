@@ -73,7 +73,7 @@ def check_readers(readers: Sequence[ConfigReader], unix_seconds: float) -> Itera
 
 def _folders(keys: Iterable[bytes]) -> list[bytes]:
     """Return the folders that may be a file's prefix, the outermost first."""
-    folders = {folder for key in keys for folder in possible_prefixes(key)}
+    folders = {*possible_prefixes(key) for key in keys}
     return sorted(folders, key=lambda folder: (folder.count(b"/"), folder))
 
 

@@ -203,7 +203,7 @@ class Replacement:
         rows = [
             f"{row.ID:x} ({row.name or 'not started'}, {','.join(row.peerURLs)})" for row in members
         ]
-        urls = [url for row in members if row.isLearner and not row.name for url in row.peerURLs]
+        urls = [*row.peerURLs for row in members if row.isLearner and not row.name]
         return ToolError(
             f"no member {self._member}; the members are {', '.join(rows)}. Nothing was changed. "
             "If an interrupted replacement already removed it, pass the new peer URLs (and "

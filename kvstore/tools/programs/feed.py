@@ -138,7 +138,7 @@ def merged_keys(view: ConfigView, layers: int | None = None) -> dict[bytes, byte
     """
     if view.violations:
         raise Rejected(describe_violations(view))
-    merged = {key: value for layer in view.layers[:layers] for key, value in layer.items()}
+    merged = {**layer for layer in view.layers[:layers]}
     return dict(sorted(item for item in merged.items() if not is_folder_marker(*item)))
 
 

@@ -33,7 +33,7 @@ def route_writers(cluster: Cluster) -> Iterator[Result]:
     keys = [(ROUTES_TEXT + name).encode() for name in names]
     missing: dict[str, dict[str, list[str]]] = {}
     for roles in _held_together(client):
-        write = _writable(each for role in roles for each in grants.get(role, ()))
+        write = _writable(*grants.get(role, ()) for role in roles)
         if ROOT in roles or write.covers(*_ALL_ROUTES):
             continue
         for role in roles:
@@ -61,7 +61,7 @@ def _route_writer(
     role: str, routes_by_service: Mapping[str, list[str]], grants: Sequence[t.Permission]
 ) -> Affected:
     services = sorted(routes_by_service)
-    routes = sorted({name for names in routes_by_service.values() for name in names})
+    routes = sorted({*names for names in routes_by_service.values()})
     granted, commands = {each.key for each in grants}, []
     for service in services:
         prefix = f"{SERVICES_TEXT}{service}/"

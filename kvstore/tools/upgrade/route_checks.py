@@ -23,7 +23,7 @@ def inherited_rules(cluster: Cluster) -> Iterator[Result]:
     for name, route in sorted(cluster.table.routes.by_name.items()):
         if not (examples := list(islice(search.examples(route), SOURCES_MAX))):
             continue
-        sources = sorted({source for it in examples for source in it.sources})
+        sources = sorted({*it.sources for it in examples})
         problem = f"The route will inherit the allow of {noun_with_names('route', sources)}"
         narrower = [it.sample for it in examples if not it.rule.is_replaced_by(Scope.of(route))]
         if narrower:

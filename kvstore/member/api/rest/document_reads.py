@@ -257,7 +257,7 @@ def _wait_ms(request: RestRequest, query: _ConfigQuery) -> int:
 
 
 def _measure_layers(layers: list[t.ConfigLayer]) -> tuple[int, int]:
-    items = (item for layer in layers for item in layer.items)
+    items = (*layer.items for layer in layers)
     size = sum(len(item.key) + len(item.value) for item in islice(items, RECORDS_MAX + 1))
     return sum(len(layer.items) for layer in layers), size
 

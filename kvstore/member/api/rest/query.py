@@ -209,7 +209,7 @@ class QueryParser:
         self._pairs_max = sum(1 + each.syntax.repeats for each in self.parameters.values())
         self.modes = kind.modes or (Mode("", " ".join(self.parameters), ""),)
         self._mode_of = lru_cache(CACHED_QUERIES_MAX)(partial(select_mode, self.modes))
-        declared = {name for mode in self.modes for name in mode.names}
+        declared = {*mode.names for mode in self.modes}
         assert declared == self.parameters.keys(), f"the modes of {kind} list all its parameters"
         assert not self.modes[-1].selectors, "the last mode is the default"
         self.may_warn = bool(kind.head_ignores) or any(mode.ignores for mode in self.modes)

@@ -82,7 +82,7 @@ def judge(notes: dict[int, dict[int, int]], members_total: int) -> HashVerdict:
     Returns:
         The verdict. Its index is 0 unless at least two members share an index.
     """
-    holders = Counter(index for held in notes.values() for index in held)
+    holders = Counter(*held for held in notes.values())
     most = max(holders.values(), default=0)
     if most < 2:
         return HashVerdict(0, None)

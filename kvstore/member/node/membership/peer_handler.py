@@ -137,7 +137,7 @@ class PeerHandler:
             return None
         # A removed member is needed until the configuration without it is committed.
         members = {*view.roster.members, *map(MemberId, view.raft.involved)}
-        urls = [url for member in members for url in view.roster.urls_of(member)]
+        urls = [*view.roster.urls_of(member) for member in members]
         if join.may_be_for(certificate, urls):
             return ""
         hosts = ", ".join(name for _, name in (certificate or {}).get("subjectAltName", ()))

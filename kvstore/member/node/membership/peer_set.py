@@ -61,5 +61,5 @@ class PeerSet:
             log.warning(
                 "no member known at join time responds (%s); check that they are running and "
                 "can reach this member. If it was removed (see 'kvstore member list'), stop it",
-                ", ".join(url for each in contacts for url in each.peerURLs),
+                ", ".join(*each.peerURLs for each in contacts),
             )

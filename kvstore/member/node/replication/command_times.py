@@ -79,7 +79,7 @@ class CommandTimes:
     def bound(self, proposals: list[Proposal]) -> list[Proposal]:
         """Return this member's proposals with correct times."""
         now = self._read()
-        return [bounded for each in proposals for bounded in self._bound(each, now)]
+        return [*self._bound(each, now) for each in proposals]
 
     def bound_forwarded(self, message: ForwardProposals) -> ForwardProposals:
         """Return a follower's proposals with correct times."""

@@ -106,7 +106,7 @@ def view_for(view: ClusterView, certificate: Mapping[str, Any] | None) -> Cluste
     Such a member needs it to build the cluster's initial state. A certificate with names must cover
     its peer URL, so a removed member's certificate does not qualify.
     """
-    urls = [url for each in view.members if each.ID not in view.started for url in each.peerURLs]
+    urls = [*each.peerURLs for each in view.members if each.ID not in view.started]
     if may_be_for(certificate, urls) or view.root_hash in ("", LOCKED_ROOT):
         return view
     return msgspec.structs.replace(view, root_hash=WITHHELD)
@@ -208,7 +208,7 @@ def _lost_member_error(config: ServerConfig, member_id: int, name: str) -> LostM
 def peers_of(config: ServerConfig) -> list[str]:
     """Return the peer URLs of the other members in ``--initial-cluster``."""
     others = [urls for name, urls in config.initial_cluster.items() if name != config.name]
-    return [url for each in others for url in each]
+    return [*each for each in others]
 
 
 async def join(config: ServerConfig, query: MemberQuery) -> MemberIdentity:
@@ -256,7 +256,7 @@ async def check_not_known(
             cluster with different initial members.
     """
     others = [member for member in identity.members if identity.member_id != member.ID]
-    views = await query([url for member in others for url in member.peerURLs])
+    views = await query([*member.peerURLs for member in others])
     own_id = identity.member_id
     for view in views:
         if view.cluster_id != identity.cluster_id:

@@ -19,7 +19,7 @@ _PRIORITY_BYTES: Final = 5
 def explanation(members_json: bytes, member_id: int) -> str:
     """Return the message for a client, given the body of GET /members."""
     own = [row for row in json.loads(members_json) if row["id"] == member_id]
-    urls = " or ".join(url for row in own for url in row.get("clientURLs", ()))
+    urls = " or ".join(*row.get("clientURLs", ()) for row in own)
     return (
         "this is a peer port, which only cluster members use; connect to the client port"
         + (f" at {urls}" if urls else " (--listen-client-urls, 2379 by default)")

@@ -162,7 +162,7 @@ class Snapshot:
 
     def stored_records(self) -> Iterator[t.KeyValue]:
         """Yield the records of each layer."""
-        return (record for layer in self._layers for record in layer.records)
+        return (*layer.records for layer in self._layers)
 
     def _read_hints(self, records: list[t.KeyValue], budget: Budget) -> Sliced[dict[bytes, str]]:
         hints = {}
@@ -195,8 +195,8 @@ class Snapshot:
 
     async def values(self, rollouts: Sequence[ActiveRollout], check: FindViolations) -> Values:
         """Compute what an instance sees if it is a canary of these rollouts."""
-        changes = {key: value for each in rollouts for key, value in each.changes.items()}
-        hints = {key: hint for each in rollouts for key, hint in each.hints.items()}
+        changes = {**each.changes for each in rollouts}
+        hints = {**each.hints for each in rollouts}
         violations = await check(self._prefixes, changes, hints, self.revision)
         digest = hashlib.blake2b(encode(violations), digest_size=16)
         layers = []

@@ -28,10 +28,9 @@ def coverage_of(path: str, data: bytes) -> Coverage:
         with warnings.catch_warnings(action="ignore"):
             certificate = x509.load_pem_x509_certificate(data)
             names = [
-                name
+                *extension.value.get_values_for_type(x509.DNSName)
                 for extension in certificate.extensions
                 if isinstance(extension.value, x509.SubjectAlternativeName)
-                for name in extension.value.get_values_for_type(x509.DNSName)
             ]
     except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
         raise ConfigError(f"--cert-file {path}: cannot read its host names: {error}") from error

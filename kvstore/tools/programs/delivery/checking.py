@@ -70,10 +70,7 @@ def _fill(
     """Stage the new files and the user's, so that includes resolve, and return the subfolders."""
     planned = {*contents, *removals}
     subfolders = {
-        each
-        for name in planned
-        if contents.keys().isdisjoint(folders_of(name))
-        for each in folders_of(name)
+        *folders_of(name) for name in planned if contents.keys().isdisjoint(folders_of(name))
     }
     for name in sorted(subfolders):
         stage.make_folder(name)

@@ -61,7 +61,7 @@ class DocumentFile:
                 "to write each key to its own file, use --dir instead of --file"
             )
         layers = [Layer.of(b"", *each) for each in view.contents()]
-        if names := [each for layer in layers for each in respelled(layer)]:
+        if names := [*respelled(layer) for layer in layers]:
             warnings.append(
                 f"{self._path} spells {some_of(names)} differently from the stored file, which "
                 f"can change the meaning; {USE_DIR}"

@@ -68,7 +68,7 @@ class Planner:
             for name, file in self._files.items()
             if name not in blocked
         }
-        needed = {folder for name in entries for folder in folders_of(name)}
+        needed = {*folders_of(name) for name in entries}
         plan.old_folders = sorted((existing.keys() & before.folders) - needed, reverse=True)
         for name in sorted(needed - existing.keys()):
             plan.new_folders[name] = before.removed_folders.get(name)

@@ -35,9 +35,7 @@ def survey(tree: FileTree, only: str, files: Files, *, is_shared: bool) -> Folde
     manifest = state.manifest
     names = list(dict.fromkeys([*files, *manifest.files]))
     paths = [*names, *manifest.removed, *manifest.removed_folders, *manifest.folders]
-    _read_folders(
-        tree, state, {each for name in paths for each in folders_of(name)} | {*manifest.folders}
-    )
+    _read_folders(tree, state, {*folders_of(name) for name in paths} | {*manifest.folders})
     for name in names:
         with file_errors(tree.root / name):
             for each in (name, original_name(name), adopted_name(name)):
