@@ -87,6 +87,8 @@ def aconnect(
 
 def async_store_factory(transport: Transport) -> Callable[[], AsyncStore]:
     """Return a function that creates asyncio clients with exactly this transport's settings."""
+    # Load it now, for the workers that a server forks: an upgrade may replace the file by then.
+    from kvstore.client.transport.aio import AsyncTransport  # noqa: PLC0415
 
     def create() -> AsyncStore:
         urls = [endpoint.url for endpoint in transport.endpoints]

@@ -25,9 +25,10 @@ def unblock_hangup() -> None:
 @contextmanager
 def surviving_hangup() -> Iterator[None]:
     """Log each SIGHUP and keep running, in this process and in those that it forks."""
+    log = logging.getLogger("kvstore.signals")
 
     def report(*_: object) -> None:
-        logging.getLogger("kvstore.signals").info(
+        log.info(
             "ignoring SIGHUP: certificates are reloaded and rotated logs are reopened "
             "automatically; to change other settings, restart the process"
         )

@@ -452,6 +452,17 @@ def test_asking_gateways_imports_no_aiohttp():
     assert response.stdout == "False\n"
 
 
+def test_store_factory_loads_its_modules_before_workers_fork():
+    script = (
+        "import socket, sys, kvstore; from kvstore.client.lowlevel import async_store_factory; "
+        "server = socket.create_server(('127.0.0.1', 0)); "
+        "create = async_store_factory(kvstore.connect('%s:%d' % server.getsockname()).transport); "
+        "before = set(sys.modules); create(); print(set(sys.modules) - before)"
+    )
+    response = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
+    assert response.stdout == "set()\n", response.stderr
+
+
 @pytest.mark.long
 def test_node_starts_without_importing_optional_modules():
     """Only nodes with TLS need the library that signs."""
