@@ -131,7 +131,7 @@ def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[byte
     """Return why the running gateways avoid each ejected or starting instance, by key."""
     listed = {name.encode() for each in running for name in (*each.aside, *each.starting)}
     instances = [KeyValue(key, 1, value=value) for key, value in stored.items() if key in listed]
-    faults = {name: fault for gateway in running for name, fault in gateway.faults.items()}
+    faults = {**gateway.faults for gateway in running}
     reasons = {}
     for key, state in instance_states(running, instances, {}).items():
         if state == HEALTH_STARTING:
@@ -148,7 +148,7 @@ def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[byte
 
 def fallback_notes(stored: Stored, running: Sequence[Gateway]) -> list[str]:
     """Describe the documents of which running gateways use another version than a dry run."""
-    counts = Counter(name for gateway in running for name in gateway.fallbacks)
+    counts = Counter(*gateway.fallbacks for gateway in running)
     return [
         f"{name}: {count} of {len(running)} gateway processes still use its last valid version, "
         "which is no longer in the store's history; this result applies to gateways without it"

@@ -131,7 +131,7 @@ def get(client: Client, name: str | None) -> None:
     """Print document NAME (shop, consumers/reports), or list all."""
     store = Store(client.transport)
     if name is None:
-        items = [each for items in read_prefixes(store, READERS).values() for each in items]
+        items = [*items for items in read_prefixes(store, READERS).values()]
         for each in items:
             print_escaped(name_of(each.key_bytes.decode(errors="replace")))
         return
@@ -212,7 +212,7 @@ def read_files(paths: Iterable[Path]) -> dict[str, bytes]:
     sources: dict[str, Path] = {}
     problems = []
     documents = {}
-    for path in [file for each in paths for file in _files(each)]:
+    for path in [*_files(each) for each in paths]:
         key = key_of_file(path.absolute())
         if key in sources:
             problems.append(f"{path} and {sources[key]} both define {name_of(key)}; rename one")

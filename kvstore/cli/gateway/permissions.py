@@ -62,7 +62,7 @@ def read_prefixes(
     if partial:
         print(f"this covers only what you may read of {', '.join(partial)}", file=sys.stderr)
     return {
-        prefix: [it for part in parts for it in run(Pages(store.transport, *part, revision).all())]
+        prefix: [*run(Pages(store.transport, *part, revision).all()) for part in parts]
         for prefix, parts in ranges.items()
     }
 

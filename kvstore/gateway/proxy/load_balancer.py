@@ -354,7 +354,7 @@ class InstanceGroup:
         """Return whether a test holds for this group, and also together with the other versions."""
         if not test(_healthiest(self.states, now), now):
             return False
-        others = [state for _, instances in versions for state in self._group_of(instances).states]
+        others = [*self._group_of(instances).states for _, instances in versions]
         return not others or test(_healthiest({*self.states, *others}, now), now)
 
 

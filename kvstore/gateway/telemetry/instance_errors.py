@@ -112,7 +112,7 @@ class InstanceErrors:
         for service in self._active:
             self._update(service)
         self._active.clear()
-        entries = [entry for service in self._failing.values() for entry in service.items()]
+        entries = [*service.items() for service in self._failing.values()]
         entries.sort(key=lambda entry: (-entry[1][1], entry[0]))
         self._published = dict(entries[:PUBLISHED_MAX])
         return self._published

@@ -67,7 +67,7 @@ class _LastTraffic:
             failures[name] += traffic.failures
 
     def windows(self, now: float) -> Windows:
-        names = {name for _, requests, _ in self._slices for name in requests}
+        names = {*requests for _, requests, _ in self._slices}
         return {name: [self._since(now - it, name) for it in WINDOWS_SECONDS] for name in names}
 
     def _since(self, start: float, name: str) -> tuple[int, int]:
@@ -230,7 +230,7 @@ class InstanceTraffic:
             if service.is_idle:
                 del self._services[name]
                 self._sticky.discard(name)
-        entries = (entry for each in self._services.values() for entry in each.published.items())
+        entries = (*each.published.items() for each in self._services.values())
         self.published = dict(islice(entries, PUBLISHED_MAX))
         self.last = {
             key: service.last[key]

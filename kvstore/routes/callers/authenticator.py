@@ -286,7 +286,7 @@ class Authenticator:
         if len({known.consumer.name for known in matches}) > 1:
             _reject("The credentials belong to two consumers", "Send credentials for only one.")
         first = min(matches, key=lambda known: known.expires_at)
-        claims = tuple(field for known in matches for field in known.claims)
+        claims = tuple(*known.claims for known in matches)
         consumer = Consumer(
             first.consumer.name,
             first.consumer.groups,
