@@ -1,13 +1,9 @@
 """A member's successful response to ``GET /v1/config``."""
 
 import hashlib
-from collections.abc import Sequence
 from typing import Final
-from urllib.parse import unquote_to_bytes
 
 import msgspec
-
-from kvstore.documents.keys import completed_prefix
 
 REVISION: Final = "X-Kvstore-Revision"
 EMPTY_PREFIX: Final = "X-Kvstore-Empty-Prefix"
@@ -50,11 +46,6 @@ class Document(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if view := self._view():
             return frozenset(layer.prefix for layer in view.layers if not layer.items)
         return frozenset(self.header_values(EMPTY_PREFIX))
-
-    def lacks_layer(self, optional: Sequence[str]) -> bool:
-        """Return whether it was merged without a layer that is not among some Latin-1 prefixes."""
-        allowed = {completed_prefix(each.encode("latin-1")) for each in optional}
-        return not allowed.issuperset(map(unquote_to_bytes, self.header_values(EMPTY_PREFIX)))
 
     def digest(self) -> bytes:
         """Return a hash of everything but the revision."""

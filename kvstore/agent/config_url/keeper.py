@@ -171,7 +171,7 @@ class CopyKeeper:
         if subject is None or read.is_conditional or not read.is_kept:
             return None
         copy = await self._with_copies(partial(Copies.load, subject=subject))
-        if copy is None or copy.document.lacks_layer(subject.optional):
+        if copy is None:
             return None
         self._note_read(subject)
         return copy
@@ -218,8 +218,6 @@ class CopyKeeper:
             elif self._copies.has(name):
                 self._note_unreadable(subject, message_of(reply.body))
             return
-        if document.lacks_layer(subject.optional):
-            return  # Only a member of the previous release returns such a document.
         if self._unreadable.pop(name, None):
             log.info("the members can build the document of %s again", subject)
         is_new = reply.status == 200 and not self._copies.was_just_saved(subject, document)

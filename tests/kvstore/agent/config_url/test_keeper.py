@@ -1,6 +1,7 @@
 """A service that has started once starts again, whatever happens, until its token is revoked."""
 
 import asyncio
+import json
 import tempfile
 from collections.abc import Iterator
 from copy import deepcopy
@@ -16,7 +17,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.agent.config_url import endpoints, keeper
-from kvstore.agent.config_url.copies import Copies
+from kvstore.agent.config_url.copies import Copies, Subject
+from kvstore.agent.config_url.document import EMPTY_PREFIX, Document
 from kvstore.agent.config_url.members import Members
 from kvstore.agent.config_url.position import RESTORE_BUMP
 from kvstore.agent.default_token import DefaultToken
@@ -247,6 +249,33 @@ async def test_urls_with_other_optional_layers_keep_their_own_copies(
     bodies = await read(strict), await read(optional)
     await agent.close()
     assert bodies == (complete, b'{"base/": "second"}')
+
+
+@pytest.mark.parametrize("is_refreshed", [False, True])
+async def test_copy_that_was_saved_with_an_empty_layer_is_served(
+    tmp_path: Path, is_refreshed: bool
+) -> None:
+    """0.13.0 saved such copies. Marking the layer keeps the ETag, so no refresh replaces them."""
+    cluster = ClusterModel()
+    cluster.data = Data(3, 2, dict.fromkeys(LAYERS, "first"), {"early": "valid"})
+    body = json.dumps(cluster.data.layers).encode()
+    saved = Document([("ETag", body.hex()), (EMPTY_PREFIX, "prod/")], body)
+    Copies(tmp_path).save(Subject("early", LAYERS, "json"), saved, 0)
+    members, default = cast("Members", cluster), DefaultToken()
+    agent = keeper.CopyKeeper(members, Copies(tmp_path), default)
+
+    async def read(**headers: str) -> web.Response:
+        request = make_mocked_request("GET", URL, {"Authorization": "Bearer early", **headers})
+        response = await endpoints.ConfigEndpoints(members, agent, default).handle(request)
+        return cast("web.Response", response)
+
+    if is_refreshed:
+        assert (await read(**{"If-None-Match": body.hex()})).status == 304
+        await agent.refresh()
+    cluster.health = "down"
+    response = await read()
+    await agent.close()
+    assert (response.status, response.body) == (200, body)
 
 
 async def test_past_document_does_not_become_the_copy(tmp_path: Path) -> None:
