@@ -7,7 +7,6 @@ from typing import Any, Final
 
 import pytest
 
-from kvstore.tools.upgrade.findings import Kind
 from kvstore.version import PREVIOUS_VERSION
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import (
@@ -259,20 +258,11 @@ def test_affected_item_stops_the_upgrade(release: FakeRelease, tmp_path: Path) -
     assert (result.returncode, result.stdout.splitlines()) == (0, QUORUM_CALLS)
 
 
-@pytest.mark.parametrize(
-    ("settings", "accepted"),
-    [
-        ("upgrade.accept={kind,no-credentials,kind:a b/*}", "--accept=kind --accept=kind:a b/*"),
-        ("autoCompactionNearQuota=true", f"--accept={Kind.EARLY_COMPACTION}"),
-        ("autoCompactionNearQuota=false", f"--accept={Kind.EARLY_COMPACTION}"),
-    ],
-)
-def test_accepted_items_and_chosen_compaction_reach_the_check(
-    release: FakeRelease, tmp_path: Path, settings: str, accepted: str
-) -> None:
+def test_accepted_items_reach_the_check(release: FakeRelease, tmp_path: Path) -> None:
     install_release(release, PREVIOUS_VERSION)
     set_ready(release, 3)
-    release.upgrade(settings)
+    release.upgrade("upgrade.accept={kind,no-credentials,kind:a b/*}")
+    accepted = "--accept=kind --accept=kind:a b/*"
     assert run_upgrade_check(release, tmp_path).stdout.endswith(f"{MEMBERS_CALL} {accepted}\n")
 
 

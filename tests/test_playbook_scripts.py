@@ -15,7 +15,6 @@ from typing import Any, Final
 import pytest
 import yaml
 
-from kvstore.tools.upgrade.findings import Kind
 from kvstore.version import PREVIOUS_VERSION
 from tests.e2e.cluster import free_ports
 
@@ -65,11 +64,6 @@ def test_generated_folder_is_usable_and_shows_its_addresses(folder: Path, capsys
 def test_playbook_names_the_previous_release() -> None:
     variables = yaml.safe_load((SCRIPTS.parent / "vars/main.yml").read_text())
     assert variables["kvstore_previous_version"] == PREVIOUS_VERSION
-
-
-def test_playbook_accepts_a_kind_that_the_command_knows() -> None:
-    tasks = (SCRIPTS.parent / "tasks/check_upgrade.yml").read_text()
-    assert f"['{Kind.EARLY_COMPACTION}']" in tasks
 
 
 def test_every_vaulted_file_is_unusable(folder: Path, capsys) -> None:

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, caa100865eab643e
+# Rendered by `make manifests` from deploy/helm, e032cfdfedebaa3c
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

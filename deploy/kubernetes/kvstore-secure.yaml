@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, ee2fbd6fdc4ea730
+# Rendered by `make manifests` from deploy/helm, e4d41b3adb0a63e9
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

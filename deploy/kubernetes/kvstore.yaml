@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, df2fe155d87321bc
+# Rendered by `make manifests` from deploy/helm, 754d90e12c763cd7
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

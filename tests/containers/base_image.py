@@ -92,7 +92,7 @@ FORMER_BASE_IMAGE: Final = "python:3.13-slim"
 FORMER_SUBSTITUTE: Final = Debian(
     "trixie", "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase,passwd"
 )
-"""For the Dockerfiles of 0.13.0 and earlier, which use Debian's Python."""
+"""For the unsupported release in ``test_playbook.py``, whose Dockerfile uses Debian's Python."""
 
 
 @contextmanager

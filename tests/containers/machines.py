@@ -29,11 +29,12 @@ OPERATOR: Final = "n9"
 
 _PACKAGES: Final = "systemd,systemd-sysv,dbus,openssh-server,sudo,ca-certificates,rsync"
 _CLONE_INSTALLATION: Final = """
-RUN apt-get update && apt-get install -y --no-install-recommends git python3-venv
+RUN apt-get update && apt-get install -y --no-install-recommends git
+COPY python /opt/python
 COPY clone /srv/kvstore
 WORKDIR /srv/kvstore
 RUN useradd --system --user-group --home-dir /var/lib/kvstore --shell /usr/sbin/nologin kvstore \\
-    && SYSTEMD_OFFLINE=1 deploy/systemd/install.sh \\
+    && SYSTEMD_OFFLINE=1 PYTHON=/opt/python/bin/python deploy/systemd/install.sh \\
     && cd /opt/kvstore/releases/*/systemd \\
     && cp kvstore.service kvstore-backup.service /etc/systemd/system \\
     && printf 'KVSTORE_CONFIG_FILE=/etc/kvstore/kvstore.yaml\\nKVSTORE_NAME=\\n' \\
@@ -101,6 +102,7 @@ def build_image_with_clone(podman: Podman, context: Path) -> None:
         '&& git fetch -q --depth=1 "$0" "$commit" && git checkout -q FETCH_HEAD'
     )
     subprocess.run(["sh", "-c", clone, ROOT], cwd=context, check=True)
+    call(*CREATE_PYTHON.split(), f"--prefix={context}/python", "--relocate-prefix=/opt/python")
     podman.add_derived(WITH_CLONE, BARE, _CLONE_INSTALLATION, context)
 
 

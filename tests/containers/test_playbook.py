@@ -628,7 +628,6 @@ class TestOldestAnsible:
 def install_by_hand(engine: podman.Podman, operator: Operator, commit: str, folder: Path) -> str:
     """Install a cluster of another release, unpack this one, and return the latter's name."""
     machines = operator.machines
-    engine.add_debian(f"localhost/{FORMER_BASE_IMAGE}", FORMER_SUBSTITUTE)
     former = build_archive(engine, folder / "kvstore", source_of(commit, folder / "source"))
     operator.type(INSTALLATION[0])
     release = operator.rebuild("29990101000000")
@@ -647,6 +646,7 @@ class TestUnsupportedRelease:
     def test_members_are_upgraded_only_after_all_have_stopped(
         self, engine: podman.Podman, operator: Operator, tmp_path: Path
     ) -> None:
+        engine.add_debian(f"localhost/{FORMER_BASE_IMAGE}", FORMER_SUBSTITUTE)
         release = install_by_hand(engine, operator, UNSUPPORTED_RELEASE, tmp_path)
         output = operator.fail_without_change()
         assert "as on n1, n2, n3" in output
@@ -674,11 +674,7 @@ class TestTakeover:
         machines = operator.machines
         release = install_by_hand(engine, operator, PREVIOUS_RELEASE, tmp_path)
         authority = operator.type("cat prod/ca.pem")
-        operator.kvstore("put config/web/key.pem <prod/n1/peer.pem")
-        output = operator.fail_without_change()
-        assert "- private-key:config/web/key.pem" in output
-        assert "-e kvstore_upgrade_accept=ID,ID" in output
-        operator.play("-e kvstore_upgrade_accept=empty-layer,private-key:config/web/key.pem")
+        operator.play("-e kvstore_upgrade_accept=kind-of-an-earlier-upgrade")
         assert {operator.running_release(name) for name in MEMBERS} == {release}
         assert operator.kvstore("get kept").split() == ["kept", "value"]
         assert operator.type("cat prod/ca.pem") == authority
@@ -687,31 +683,14 @@ class TestTakeover:
         machines.run("ls /var/lib/kvstore-backup/*.backup", on="n1")
         assert_no_temporary_files(operator)
 
-    def test_rollback_stops_only_for_its_own_items(self, operator: Operator) -> None:
+    def test_rollback_includes_the_gateway(self, operator: Operator) -> None:
         operator.type(r"printf '[kvstore_gateways]\nn3\n' >>inventory")
         operator.play()
-        operator.kvstore("policy set vault/db/ --keep-history 5")
-        operator.kvstore("policy set vault/ --secret")
-        operator.type(ROLLBACK[0])
-        output = operator.fail_without_change("-e kvstore_rollback_to=old")
-        assert "- inheriting-policy:vault/db/" in output
-        assert "private-key" not in output
-        operator.kvstore("policy set vault/db/ --secret")
-        operator.type(ROLLBACK[1])
+        operator.type(*ROLLBACK[:2])
         for name, unit in self.UNITS:
             assert operator.running_release(name, unit).startswith(PREVIOUS_VERSION)
 
-    def test_gateway_item_stops_the_run_before_any_member_restarts(
-        self, operator: Operator
-    ) -> None:
-        operator.kvstore("policy set config/web/key.pem --secret")
-        operator.kvstore("put gateway/consumers/shop '{mistake: 1}'")
-        output = operator.fail_without_change()
-        assert "- invalid-document:" in output
-        assert "private-key" not in output
-        operator.type("mkdir group_vars")
-        operator.type("echo 'kvstore_upgrade_accept: [invalid-document]' >group_vars/all.yml")
+    def test_upgrade_is_repeated_after_a_rollback(self, operator: Operator) -> None:
         operator.play()
         assert {operator.running_release(*unit)[-14:] for unit in self.UNITS} == {"29990101000000"}
-        operator.type("rm -r group_vars")
         assert changes(operator.play()) == 0

@@ -10,7 +10,6 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from tests.containers.base_image import FORMER_BASE_IMAGE, FORMER_SUBSTITUTE
 from tests.containers.podman import ROOT, Podman
 from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 from tests.kubelet.release import PREVIOUS_IMAGE, PREVIOUS_SOURCE
@@ -60,7 +59,6 @@ def build_images() -> None:
     with podman.running(), tempfile.TemporaryDirectory() as pause:
         shutil.copy(str(shutil.which("catatonit")), pause)
         Path(pause, "Dockerfile").write_text(PAUSE_DOCKERFILE)
-        podman.add_debian(f"localhost/{FORMER_BASE_IMAGE}", FORMER_SUBSTITUTE)
         contexts = {IMAGE: ROOT, PREVIOUS_IMAGE: previous, "localhost/pause:1": Path(pause)}
         for tag, context in contexts.items():
             podman.build(context, [tag])

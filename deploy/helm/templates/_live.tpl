@@ -33,7 +33,6 @@ template where possible, because earlier versions of the chart wrote no annotati
   "peerTrust" (list $peerSecret (pick $env "KVSTORE_PEER_AUTO_TLS" "KVSTORE_PEER_TRUSTED_CA_FILE" "KVSTORE_PEER_CERT_ALLOWED_CN"))
   "rootSecret" (get $annotations "kvstore/root-password-secret")
   "keySecret" $keySecret
-  "isCompactionChosen" (hasKey $env "KVSTORE_AUTO_COMPACTION_NEAR_QUOTA")
   "annotated" (hasKey $annotations "kvstore/members")
   "claim" (default (list (dict)) .spec.volumeClaimTemplates | first)
   | toJson -}}

@@ -1,5 +1,5 @@
 {{/* The options of `kvstore upgrade status` for the steps that leave the previous release in this upgrade. A cluster
-without a quorum cannot be asked, and the upgrade may be its repair. backup.yaml covers the step `backups`. */}}
+without a quorum cannot be asked, and the upgrade may be its repair. */}}
 {{- define "kvstore.upgradeSteps" -}}
 {{- $previous := include "kvstore.previousVersion" . -}}
 {{- $hasQuorum := gt (mul 2 .live.ready) (int .live.members) -}}
@@ -32,8 +32,6 @@ It runs before the new values apply, so it connects with the settings of the run
   {{- $urls = append $urls (replace "$(KVSTORE_NAME)" (last $names) (get $env "KVSTORE_ENDPOINTS")) -}}
 {{- end -}}
 {{- $accepted := ($root.Values.upgrade).accept | default (list) -}}
-{{- /* The cluster does not know the new values. */ -}}
-{{- if .next.isCompactionChosen }}{{ $accepted = append $accepted "early-compaction" }}{{ end -}}
 {{- /* A failed pod is kept for its log only if it is not restarted. */ -}}
 {{- $pod := include "kvstore.jobPod" $root | fromYaml -}}
 {{- $_ := set $pod "restartPolicy" "Never" -}}

@@ -1,26 +1,25 @@
 """The list of what an upgrade would break, for ``kvstore upgrade status``."""
 
-import os
 from collections.abc import Collection, Sequence
 from itertools import groupby
 
 import click
 
-from kvstore.cli.common.backup_key import PLAINTEXT_VARIABLE, default_key_file, key_command
 from kvstore.client import Client
 from kvstore.health.formatting import listed
 from kvstore.health.models import MemberHealth
-from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
+from kvstore.tools.upgrade.findings import Affected, Finding, Step, Unchecked
 from kvstore.util.quoting import counted
-lazy from kvstore.tools.upgrade.cluster import BackupKey, Cluster
-lazy from kvstore.tools.upgrade.review import review
+lazy from kvstore.tools.upgrade.cluster import Cluster
+lazy from kvstore.tools.upgrade.review import is_known_kind, review
 
 
 def check_accepted(_context: object, _option: object, values: Sequence[str]) -> Sequence[str]:
-    """Reject an ``--accept`` of an unknown kind, which would silently accept nothing."""
-    for value in values:
-        if (kind := value.partition(":")[0]) not in Kind:
-            raise click.BadParameter(f"unknown kind {kind!r}; expected one of {', '.join(Kind)}")
+    """Warn about an ``--accept`` of an unknown kind, which accepts nothing."""
+    # An inventory or a Helm release may still list the kinds of an earlier upgrade.
+    for kind in dict.fromkeys(value.partition(":")[0] for value in values):
+        if not is_known_kind(kind):
+            click.echo(f"warning: --accept has no effect on the unknown kind {kind!r}", err=True)
     return values
 
 
@@ -28,11 +27,7 @@ def read_findings(
     client: Client, members: Sequence[MemberHealth], steps: Collection[Step]
 ) -> list[Finding]:
     """Run the checks of some steps."""
-    is_plaintext = click.types.BoolParamType.str_to_bool(os.environ.get(PLAINTEXT_VARIABLE, ""))
-    key = BackupKey(bool(is_plaintext))
-    if key_file := default_key_file():
-        key = BackupKey(key.is_chosen or key_file.exists(), key_command(key_file))
-    return review(Cluster(client, members, key), steps)
+    return review(Cluster(client, members), steps)
 
 
 def unaccepted(findings: Sequence[Finding], accepted: Collection[str]) -> list[Finding]:

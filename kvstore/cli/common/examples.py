@@ -108,7 +108,7 @@ EXAMPLES: Final = {
     "defrag": "kvstore defrag --cluster",
     "repair-times": "kvstore repair-times --dry-run",
     "upgrade status": "kvstore upgrade status\nkvstore upgrade status node2\n"
-    "kvstore upgrade status --before gateways --accept inherited-rule:www",
+    "kvstore upgrade status --before gateways",
     "upgrade finalize": "kvstore upgrade finalize --dry-run",
     "downgrade validate": "kvstore downgrade validate 3.6",
     "downgrade enable": "kvstore downgrade enable 3.6",

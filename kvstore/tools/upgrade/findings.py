@@ -20,27 +20,6 @@ class Step(enum.StrEnum):
     ROLLBACK = enum.auto()
 
 
-class Kind(enum.StrEnum):
-    """A way in which an upgrade affects a cluster. It begins the ID of each finding."""
-
-    EMPTY_LAYER = "empty-layer"
-    NESTED_POLICY = "nested-policy"
-    PRIVATE_KEY = "private-key"
-    ROUTE_WRITER = "route-writer"
-    VOID_MAPPING = "void-mapping"
-    EARLY_COMPACTION = "early-compaction"
-    INHERITED_RULE = "inherited-rule"
-    HOSTLESS_ROUTE = "hostless-route"
-    IDENTITY_HEADER = "identity-header"
-    INVALID_DOCUMENT = "invalid-document"
-    AUTH_SERVICE_PATH = "auth-service-path"
-    VOID_GRANT = "void-grant"
-    ANY_CONSUMER = "any-consumer"
-    BACKUP_KEY = "backup-key"
-    SIGNAL_VARIABLES = "signal-variables"
-    INHERITING_POLICY = "inheriting-policy"
-
-
 class Affected(NamedTuple):
     """An item that a step would break.
 
@@ -69,14 +48,14 @@ type Result = Affected | Unchecked
 class Finding(NamedTuple):
     """A check's result, with the kind and the step that it checked."""
 
-    kind: Kind
+    kind: str
     step: Step
     result: Result
 
     @property
     def id(self) -> str:
         """``KIND:SUBJECT``, or only the kind."""
-        return f"{self.kind}:{self.result.subject}" if self.result.subject else str(self.kind)
+        return f"{self.kind}:{self.result.subject}" if self.result.subject else self.kind
 
 
 def shell_word(name: bytes | str) -> str:

@@ -42,7 +42,7 @@ def read_old_gateways(client: Client) -> list[str]:
     except KvError:
         return []
     own = version_order(KVSTORE_VERSION)
-    old = (each for each in running if not each.version or version_order(each.version) < own)
+    old = (each for each in running if version_order(each.version) < own)
     return sorted({each.name.partition("/")[0] for each in old})
 
 

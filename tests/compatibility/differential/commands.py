@@ -159,6 +159,7 @@ export layers/yaml/ - --format document
 cp --prefix layers/yaml/ copied/
 mv copied/zip copied/code
 service deregister web b
+~ team add shop
 compaction 3
 auth disable
 auth enable
@@ -180,7 +181,6 @@ NOT_COMPARED: Final = {
         "init reset-password", "recover", "options", "completion",
     ),
     "depends on the machine's load": ("doctor", "top"),
-    "needs a state format that the previous release lacks": ("team add",),
     "needs a second cluster": ("import", "make-mirror"),
 }  # fmt: skip
 """The other commands, by reason. ``test_surface.py`` checks their flags."""

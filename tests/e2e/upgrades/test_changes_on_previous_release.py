@@ -1,4 +1,4 @@
-"""This version's CLI and Python client change keys on members that lack the engine's call."""
+"""This version's CLI and Python client change keys on members of the previous release."""
 
 from contextlib import closing
 from datetime import UTC, datetime
@@ -49,5 +49,5 @@ def test_changes_and_reverts_work_on_the_previous_release(tmp_path: Path) -> Non
         assert port() == "80", output
         output = run(member, "promote", "shop-admin/", "shop/", "--yes")
         assert port() == "90", output
-        with pytest.raises(KvError, match="lacks the call"):
-            db.undo("shop/")
+        db.undo("shop/")
+        assert port() == "80"

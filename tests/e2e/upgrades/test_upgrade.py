@@ -49,7 +49,7 @@ def use_ordinary_features(member: Member) -> None:
 
 
 def grant_admin(member: Member) -> str:
-    """Try the feature of the newest state format, and return the command's output."""
+    """Use a feature of state format 9, and return the command's output."""
     return run(member, "role", "grant-permission", "team", "admin", "team/", "--prefix")
 
 
@@ -69,13 +69,11 @@ def test_upgrade_can_be_rolled_back_while_clients_write(tmp_path: Path) -> None:
             if before < FORMAT:
                 rejected = run(first, "upgrade", "finalize")
                 assert f"supports only state format {before}" in rejected
-                assert "granted only readwrite" in grant_admin(last)
             versions.upgrade(last)
             use_ordinary_features(first)
             writes.wait_progress()
             if before < FORMAT:
                 assert f"state format {before}: rollback is still possible" in run(last, "doctor")
-                assert "run 'kvstore upgrade finalize'" in grant_admin(first)
             for member in cluster.members:
                 versions.roll_back(member)
                 writes.wait_progress()

@@ -7,16 +7,17 @@ import pytest
 
 from kvstore.cli.admin import upgrade
 from kvstore.testing import MemoryServer
-from kvstore.tools.upgrade.findings import Affected, Finding, Kind, Step, Unchecked
+from kvstore.tools.upgrade.findings import Affected, Finding, Step, Unchecked
+from kvstore.tools.upgrade.review import CHECKS
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.health.support import a_member
 from tests.support.upgrades import created_at
 
 FINDINGS = [
-    Finding(Kind.EMPTY_LAYER, Step.MEMBERS, Affected("a:b/", "It is empty.", "Mark it", "mark")),
-    Finding(Kind.PRIVATE_KEY, Step.MEMBERS, Unchecked("", "no permission")),
-    Finding(Kind.BACKUP_KEY, Step.BACKUPS, Affected("", "No key.", "Create one")),
+    Finding("empty-layer", Step.MEMBERS, Affected("a:b/", "It is empty.", "Mark it", "mark")),
+    Finding("private-key", Step.MEMBERS, Unchecked("", "no permission")),
+    Finding("backup-key", Step.BACKUPS, Affected("", "No key.", "Create one")),
 ]
 
 
@@ -86,7 +87,6 @@ def test_step_may_begin_once_every_item_is_accepted(reviewed, run, options, code
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ("--before=members --accept=empty-layers:a/", "unknown kind 'empty-layers'"),
         ("--before=agents", "'agents' is not one of"),
         ("--accept=empty-layer", "--accept requires --before"),
         ("n1 --before=members", "only one of MEMBER and --before"),
@@ -104,11 +104,13 @@ def test_quorum_check_reviews_nothing(reviewed, run, form):
     assert reviewed == []
 
 
-@pytest.mark.parametrize(("value", "is_chosen"), [("true", True), ("false", False), ("", False)])
-def test_plaintext_variable_replaces_a_backup_key(reviewed, run, monkeypatch, value, is_chosen):
-    monkeypatch.setenv("KVSTORE_BACKUP_PLAINTEXT", value)
-    run("upgrade", "status")
-    assert reviewed[0].backup_key.is_chosen == is_chosen
+def test_unknown_kind_is_reported_and_accepts_nothing(reviewed, run, monkeypatch):
+    monkeypatch.setitem(CHECKS, Step.BACKUPS, {"backup-key": lambda _: iter(())})
+    assert run("upgrade", "status", "--before=backups", "--accept=backup-key")[::2] == (0, "")
+    for step, expected in (("backups", 1), ("gateways", 0)):
+        code, _, message = run("upgrade", "status", f"--before={step}", "--accept=backup-keys:a")
+        assert code == expected
+        assert "unknown kind 'backup-keys'" in message
 
 
 def test_rollback_has_its_own_verdict(reviewed, run):

@@ -92,7 +92,6 @@ cat <<EOF
   "has_data": $(flag ls "$data"/member/wal/*.wal),
   "is_guarded": $(flag test "$(variable KVSTORE_INITIAL_CLUSTER_STATE)" = existing),
   "is_encrypted": $(flag grep -Eirq '^[^#]*encryption.key.file' $settings),
-  "is_compaction_chosen": $(flag grep -Eirq '^[^#;]*auto.compaction.near.quota' $settings),
   "is_backup_encryption_chosen": $(flag backup_encryption_is_chosen),
   "member": $(describe_unit kvstore),
   "gateway": $(describe_unit kvstore-gateway),

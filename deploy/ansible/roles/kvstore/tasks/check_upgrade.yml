@@ -1,5 +1,4 @@
 ---
-# check_backup_key.yml covers the step `backups`, because only the machines know whether they have a key.
 - name: List the items that the upgrade or rollback affects
   ansible.builtin.command:
     argv: "{{ kvstore_admin + ['upgrade', 'status'] + kvstore_steps + kvstore_accepted | map('regex_replace', '^', '--accept=') | list }}"
@@ -10,13 +9,9 @@
     kvstore_steps: >-
       {{ ['--before=rollback'] if kvstore_is_returning else kvstore_moving | map(attribute='kind') | unique
       | map('extract', {'member': '--before=members', 'gateway': '--before=gateways'}) | list }}
-    # The cluster cannot tell a member that has turned early compaction off from one with the old default.
-    kvstore_undecided: >-
-      {{ kvstore_moving | selectattr('kind', '==', 'member') | map(attribute='host') | map('extract', kvstore_machines)
-      | rejectattr('is_compaction_chosen') | list }}
     kvstore_accepted: >-
       {{ (kvstore_upgrade_accept.split(',') if kvstore_upgrade_accept is string else kvstore_upgrade_accept or [])
-      | map('trim') | select | list + ([] if kvstore_undecided else ['early-compaction']) }}
+      | map('trim') | select | list }}
   register: kvstore_items
   when: kvstore_steps | length > 0
   changed_when: false
