@@ -20,7 +20,6 @@ from kvstore.errors import Code, KvError, KvstoreError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
-from kvstore.util.private_keys import contains_private_key
 lazy from kvstore.member.api.rest.explain import explanation_body
 
 DIFFERENT: Final = 1
@@ -87,16 +86,16 @@ def explain(
         sys.stdout.buffer.writelines(explanation_body(response, is_comparison=bool(against)))
     else:
         for item in response.properties:
-            write_lines(*_property_lines(item, reveal=reveal))
+            write_lines(*_property_lines(item))
         for difference in response.differences:
-            write_lines(*_difference_lines(difference, layers, against, reveal=reveal))
+            write_lines(*_difference_lines(difference, layers, against))
     print_warnings(list(map(escape_text, response.warnings)))
     return DIFFERENT if response.differences else 0
 
 
 def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.ConfigExplainResponse:
     try:
-        response = client.call(calls.CONFIG_EXPLAIN, request)
+        return client.call(calls.CONFIG_EXPLAIN, request)
     except KvError as error:
         if not is_unknown_call(error):
             raise
@@ -105,26 +104,19 @@ def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.Con
             "this server does not support explain",
             hint="select a current kvstore member with --endpoints",
         ) from error
-    if (request.revision or request.time) and not response.is_past:
-        raise KvError(
-            Code.UNIMPLEMENTED,
-            "this member cannot explain a past document",
-            hint="select an upgraded member with --endpoints",
-        )
-    return response
 
 
-def _property_lines(item: t.ExplainedProperty, *, reveal: bool) -> Iterator[str]:
+def _property_lines(item: t.ExplainedProperty) -> Iterator[str]:
     assert item.origin is not None, "the member sets the origin"
-    yield f"{escape_text('.'.join(item.path))} = {_value(item.origin, reveal=reveal)}"
+    yield f"{escape_text('.'.join(item.path))} = {_value(item.origin)}"
     yield f"  from {_source(item.origin)}"
     yield from (f"  and from {escape_bytes(key)}" for key in item.merged_keys)
     for each in item.overrides:
-        yield f"  overrides {_value(each, reveal=reveal)} from {_source(each)}"
+        yield f"  overrides {_value(each)} from {_source(each)}"
 
 
 def _difference_lines(
-    item: t.PropertyDifference, layers: Sequence[str], against: Sequence[str], *, reveal: bool
+    item: t.PropertyDifference, layers: Sequence[str], against: Sequence[str]
 ) -> Iterator[str]:
     if item.first is not None and item.against is not None:
         summary = f"different {item.difference}s"
@@ -133,13 +125,12 @@ def _difference_lines(
     yield escape_text(f"{item.name}: {summary}")
     for sign, side in (("<", item.first), (">", item.against)):
         if side is not None and side.origin is not None:
-            value = _value(side.origin, reveal=reveal)
+            value = _value(side.origin)
             yield f"{sign} {value} from {escape_bytes(side.origin.key)}"
 
 
-def _value(origin: t.ValueOrigin, *, reveal: bool) -> str:
-    # A member of 0.13.0 masks only under a policy.
-    if origin.masked or (not reveal and contains_private_key(origin.value)):
+def _value(origin: t.ValueOrigin) -> str:
+    if origin.masked:
         return f"{t.MASK.decode()} (secret {origin.type})"
     return f"{escape_bytes(origin.value)} ({origin.type})"
 

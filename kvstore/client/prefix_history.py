@@ -4,7 +4,6 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
 from typing import Any, Final
-from urllib.parse import quote, urlencode
 
 import msgspec
 
@@ -14,7 +13,6 @@ from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import is_unknown_call
-from kvstore.documents.keys import completed_prefix
 from kvstore.errors import Code, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
@@ -187,30 +185,8 @@ async def send_change(transport: Failover[Any], request: t.ChangeRequest) -> t.C
     except KvError as error:
         if not is_unknown_call(error):
             raise
-        if request.revert is None or request.revert.last:
-            hint = "upgrade the members, or use the command 'kvstore undo' or 'kvstore promote'"
-            raise KvError(Code.UNIMPLEMENTED, "this server lacks the call", hint=hint) from None
-        response = await _revert_over_rest(transport, request)
+        hint = "use the command 'kvstore revert', 'kvstore undo' or 'kvstore promote'"
+        raise KvError(Code.UNIMPLEMENTED, "this server lacks the call", hint=hint) from None
     for notice in response.notices:
         log.log(logging.WARNING if notice.is_warning else logging.INFO, "%s", notice.text)
     return response
-
-
-async def _revert_over_rest(transport: Failover[Any], request: t.ChangeRequest) -> t.ChangeResponse:
-    """Revert on a member of the previous release, which has only the REST route."""
-    assert request.revert is not None, "the source is a revert"
-    query: dict[str, object] = {"revision": request.revert.revision}
-    if (time := time_of(request.revert.time)) is not None:
-        query = {"time": time.isoformat()}
-    if (rollout := request.rollout) is not None:
-        query |= {"steps": ",".join(rollout.steps), "bake": f"{rollout.bake_ms}ms"}
-        query |= {
-            name: "true" for name in ("no_health", "require_traffic") if getattr(rollout, name)
-        }
-        query |= {"ignore": ",".join(rollout.ignore)} if rollout.ignore else {}
-    path = f"/v1/revert/{quote(completed_prefix(request.prefix), safe='')}?{urlencode(query)}"
-    body = msgspec.json.decode(await transport.request(path, b"", safe=False))
-    notices = [t.Notice.warning(t.NoticeKind.PLAN, each) for each in body["warnings"]]
-    return t.ChangeResponse(
-        revision=body["revision"], notices=notices, rollout=body.get("rollout", "")
-    )

@@ -46,7 +46,7 @@ _PUNCTUATION: Final = re.compile(rb"[^A-Za-z0-9\x80-\xff]")
 def with_separator(format_name: str, separator: str) -> str:
     """Return the internal name of a format whose variables have a separator, such as ``env__``.
 
-    Readers are recorded without it, because members of the previous release check writes for them.
+    Readers are recorded without it.
     """
     return format_name if separator == SEPARATOR else format_name + separator
 

@@ -268,11 +268,6 @@ class Worker:
                 f"{SERVICES_TEXT}{service}/{name}" for service, name, _ in balancer.health.unhealthy
             )[:REPORTED_INSTANCES_MAX],
             errors=self._dispatcher.errors.measure(now),
-            counts_errors=True,
-            knows_buffer=True,
-            knows_by_name=True,
-            knows_claims=True,
-            knows_auth_services=True,
             traffic=traffic.published,
             last_traffic=traffic.last,
             sticky=traffic.sticky,

@@ -169,7 +169,7 @@ class _MemberApi:
 
     async def status(self, prefix: bytes, keys: Sequence[bytes] = ()) -> t.RolloutStatusResponse:
         began = self.clock()
-        request = t.RolloutStatusRequest(prefix, list(keys), own_checks=True)
+        request = t.RolloutStatusRequest(prefix, list(keys))
         status = await self._control.leader_status(request)
         self._idle_seconds = min((self.clock() - began) * IDLE_FACTOR, IDLE_SECONDS_MAX)
         return status

@@ -87,7 +87,7 @@ class RolloutApi:
 
     async def status(self, prefix: bytes, keys: Sequence[bytes] = ()) -> t.RolloutStatusResponse:
         """List the instances and rollouts under a prefix, marking those that the keys affect."""
-        request = t.RolloutStatusRequest(prefix, list(keys), own_checks=True)
+        request = t.RolloutStatusRequest(prefix, list(keys))
         return await self._call(calls.ROLLOUT_STATUS, request)
 
     async def review(self, prefix: bytes, *, reveal: bool = False) -> list[t.Rollout]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kvstore.changes.consequences import Reader, holders
 from kvstore.changes.grants import check_grant, prefix_permissions, suggested_prefix
 from kvstore.client import Client, prefix_end
-from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType, TokenCreateResponse
@@ -44,13 +44,7 @@ def create_token(client: Client, name: str, grants: Grants, ttl: int) -> TokenCr
 
 
 def _manages_roles(client: Client) -> bool:
-    try:
-        caller = client.whoami()
-    except KvError as error:
-        # A member of the previous release has no teams.
-        if not is_unknown_call(error):
-            raise
-        return True
+    caller = client.whoami()
     return caller.is_root or not caller.authentication
 
 

@@ -163,7 +163,7 @@ class ConfigExplainResponse(Record):
     """The properties of a document, or the differences between two, at one revision.
 
     Attributes:
-        is_past: Confirms ``revision`` or ``time``, which the previous release ignores.
+        is_past: Confirms ``revision`` or ``time``. Commands of 0.14.0 require it.
     """
 
     header: ResponseHeader | None = None

@@ -115,7 +115,7 @@ class ConfigViewRequest(Record):
         revision: The revision of the previous response.
         digest: The digest of the previous response.
         wait_ms: How long to wait for something newer than ``revision``.
-        hints: Always set, because the previous release otherwise responds with type markers.
+        hints: No effect: a response always has hints.
     """
 
     reporter: Reporter | None = None

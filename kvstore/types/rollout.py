@@ -153,7 +153,7 @@ class Rollout(StoredRecord):
         check_run: In responses, identifies the run of the check that the leader waits for.
         no_health: Do not judge canaries by their health checks, readiness or traffic.
         unjudged: Which canaries were not judged by traffic, and why.
-        checks_restarts: Always set, or the previous release runs no check between restarts.
+        checks_restarts: Unused.
         ended_by: The user who aborted it or rolled it back. Empty if a member did.
         omitted_changes: In a history, how many more changes it had than fit.
         ignore: The ``SIGNALS`` not to judge canaries by.
@@ -255,8 +255,7 @@ class RolloutStatusRequest(Record):
         reveal: Do not mask secret values.
         history: List no instances, but the rollouts in progress and the last ``ROLLOUTS_KEPT``
             finished ones, newest first. Values are excerpts, and secret ones are always masked.
-        own_checks: Always set, because the previous release otherwise omits the states of instances
-            while no gateway is running.
+        own_checks: Unused.
     """
 
     prefix: bytes = b""
@@ -272,7 +271,7 @@ class RolloutStatusResponse(Record):
 
     Attributes:
         exits: The processes that removed their reports within the last TTL.
-        own_checks: Always set, because commands of the previous release otherwise warn.
+        own_checks: Unused.
         skipped: Why results may be missing; see ``SKIPPED_FORBIDDEN``.
     """
 
@@ -345,7 +344,7 @@ class RolloutUpdateRequest(Record):
         verdict: For ``STEP``, ``COMMIT`` and ``ROLL_BACK``, as in ``Rollout``.
         waiting: For ``STEP``, as in ``Rollout``.
         reason: For ``STEP`` and the actions that end it, as in ``Rollout``.
-        reviewed_ignore: For ``APPROVE``. The previous release requires it if signals are ignored.
+        reviewed_ignore: Unused.
     """
 
     prefix: bytes = b""

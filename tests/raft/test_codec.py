@@ -75,11 +75,6 @@ def test_golden_messages(message, golden):
     assert decode_message(bytes.fromhex(golden)) == message
 
 
-def test_heartbeat_reply_of_the_previous_release_decodes():
-    """It has one more flag, which is ignored."""
-    assert decode_message(bytes.fromhex("970602010904c3c3")) == HeartbeatReply(2, 1, 9, 4, True)
-
-
 def test_golden_configuration():
     assert encode_configuration(JOINT).hex() == "949301020392010491059104"
     assert decode_configuration(bytes.fromhex("949301020392010491059104")) == JOINT

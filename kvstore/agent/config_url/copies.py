@@ -91,7 +91,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     Attributes:
         position: The cluster that last returned the document. Its revision is not kept current.
         prefixes: None in a copy from 0.6.0, until a caller reads it.
-        is_required: Whether all layers are required. Only the previous release reads this.
+        is_required: Unused. It keeps the later fields at their positions in the file.
         disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
         is_second: As in ``Subject``.
         optional: Likewise.
@@ -471,12 +471,10 @@ def _confirmed(notes: _Notes, subject: Subject, position: Position | None) -> _N
         and not position.is_restored_since(old)
     ):
         position = old
-    is_required = bool(subject.format) and not subject.optional
     return _Notes(
         position,
         list(subject.prefixes),
         subject.format,
-        is_required,
         is_second=subject.is_second,
         optional=subject.optional,
     )

@@ -113,8 +113,7 @@ def refresh_request(source: Source, *, is_idle: bool) -> Request:
     parameters = [("prefix", prefix) for prefix in subject.prefixes]
     format_name, separator = split_separator(subject.format)
     if format_name:
-        # A member of the previous release requires the layers only with the parameter.
-        parameters += [("optional", each) for each in subject.optional] or [("required", "1")]
+        parameters += [("optional", each) for each in subject.optional]
         parameters.append(("format", format_name))
     if separator != SEPARATOR:
         parameters.append(("env_separator", separator))

@@ -22,14 +22,12 @@ from kvstore.changes.consequences.gateway_documents import (
     written_routes,
 )
 from kvstore.changes.consequences.reader import Reader
-from kvstore.client.discovery.gateway_status import Gateway
-from kvstore.client.models import item_of
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
 from kvstore.routes.callers.headers import is_claim_header
 from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.parsing.document_types import validation_error
-from kvstore.routes.parsing.route_parser import ANYONE, lacks_conditions, read_route
+from kvstore.routes.parsing.route_parser import lacks_conditions, read_route
 from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
 from kvstore.routes.reach.conflicts import ambiguous_routes
 from kvstore.routes.reach.openings import find_openings
@@ -39,13 +37,12 @@ from kvstore.shared.issuers.issuer import Issuer
 from kvstore.types.prefixes import (
     CONSUMERS,
     CONSUMERS_TEXT,
-    GATEWAYS,
     ISSUERS,
     ISSUERS_TEXT,
     ROUTES,
     ROUTES_TEXT,
 )
-from kvstore.util.quoting import escape_text, noun_with_names, some_of
+from kvstore.util.quoting import escape_text, noun_with_names
 
 _INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
 _UNINTENDED: Final = t.NoticeKind.UNINTENDED_ACCESS
@@ -58,7 +55,6 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
         (_INVALID, "whether the documents are valid", _invalid_documents, ""),
         (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
         (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES_TEXT),
-        (_UNINTENDED, "whether all gateways can read the routes", _unreadable_routes, ""),
         (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
         (_UNINTENDED, "whether the routes read forgeable headers", _unverified_headers, ""),
         (_UNINTENDED, "whether two documents have one issuer", _duplicate_issuers, ISSUERS_TEXT),
@@ -183,27 +179,6 @@ async def _duplicate_issuers(reader: Reader, changes: KeyChanges) -> AsyncIterat
 
 def _iss(document: object) -> str:
     return document.issuer if isinstance(document, Issuer) else ""
-
-
-async def _unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    """Yield the new routes with ``allow: anyone``, if gateways of 0.13.0 are running.
-
-    Those gateways consider such a document invalid. They can only keep an earlier version.
-    """
-    if not changes.written(ROUTES):
-        return
-    change = await route_change(reader, changes)
-    names = [name for name, it in change.new.items() if it.admits_anyone and name not in change.old]
-    if not names:
-        return
-    stored = await reader.under(GATEWAYS)
-    records = (Gateway.of(item_of(t.KeyValue(key, value=it))) for key, it in stored.items())
-    if outdated := sorted({each.gateway for each in records if each and not each.version}):
-        yield (
-            f"gateways of 0.13.0 ({some_of(outdated)}) cannot read 'allow: {ANYONE}', and would "
-            f"respond with 503 to all that the new {noun_with_names('route', names)} may match; "
-            "upgrade them, or first store the route with another allow or none, and then change it"
-        )
 
 
 async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

@@ -1,7 +1,7 @@
 """``kvstore gateway status``: show services, instances and gateways."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -26,7 +26,7 @@ from kvstore.client.models import item_of, range_of
 from kvstore.errors import ErrorKind
 from kvstore.routes.parsing.document_types import READERS, name_of, validation_error
 from kvstore.routes.parsing.last_known_good import last_valid_value
-from kvstore.routes.parsing.route_parser import ANYONE, changed_routes
+from kvstore.routes.parsing.route_parser import changed_routes
 from kvstore.routes.parsing.stored_issuers import void_grants
 from kvstore.routes.reach.inheritance import inherited_rules
 from kvstore.routes.services.instances import (
@@ -41,7 +41,7 @@ from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
 from kvstore.types.prefixes import GATEWAYS_TEXT, ISSUERS_TEXT, ROUTES_TEXT, SERVICES, SERVICES_TEXT
-from kvstore.util.quoting import escape_text, noun_with_names, some_of
+from kvstore.util.quoting import escape_text, some_of
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -57,7 +57,7 @@ class Status(msgspec.Struct, frozen=True):
         wrong_documents: Invalid documents, each with its error and the version in effect.
         inherited: The routes that inherit rules, each with the routes that those come from.
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
-        warnings: Warnings about gateways of older releases, and about issuers without effect.
+        warnings: Warnings about issuers without effect.
         health: The members' verdict on each service, or None if it is unknown.
     """
 
@@ -80,7 +80,7 @@ def status(client: Client, service: str | None) -> int:
 
     With SERVICE, show only that service. A gateway is behind if it has not applied the latest
     change. Invalid documents are listed with their error and the version that is in effect instead.
-    Routes that inherit another route's allow are listed too, even if gateways of 0.13.0 ignore it.
+    Routes that inherit another route's allow are listed too.
 
     A gateway that loses the store keeps serving, but leaves the list within 5 seconds. A listed one
     is stale if it can write its status but cannot follow changes. While the store has no leader,
@@ -214,8 +214,7 @@ def _status(
     routes = changed_routes({item.key_bytes: item.value for item in stored[ROUTES_TEXT]})[0]
     table = RoutingTable().with_routes(routes)
     void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS_TEXT]})
-    warnings = list(_unreadable(table, running))
-    warnings += [f"{name_of(ISSUERS_TEXT + name)}: {reason}" for name, reason in void.items()]
+    warnings = [f"{name_of(ISSUERS_TEXT + name)}: {reason}" for name, reason in void.items()]
     inherited = _inherited(table, service)
     return Status(revision, services, instances, rows, invalid, inherited, warnings=warnings)
 
@@ -228,17 +227,6 @@ def _inherited(table: RoutingTable, service: str | None) -> list[dict[str, Any]]
             row["from"].append(source)
             row["whole"] |= is_whole
     return list(rows.values())
-
-
-def _unreadable(table: RoutingTable, running: Sequence[Gateway]) -> Iterator[str]:
-    outdated = sorted({each.gateway for each in running if not each.version})
-    names = sorted(name for name, route in table.routes.by_name.items() if route.admits_anyone)
-    if outdated and names:
-        yield (
-            f"gateways of 0.13.0 ({some_of(outdated)}) cannot read 'allow: {ANYONE}' in "
-            f"{noun_with_names('route', names)}; they keep an earlier version, or respond with 503 "
-            "if they have none; upgrade them before the next compaction"
-        )
 
 
 def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:

@@ -18,7 +18,6 @@ from kvstore.errors import Code, KvError
 from kvstore.tools.common.retry import print_status
 from kvstore.types import calls
 from kvstore.util.prefixes import common_prefix
-from kvstore.util.private_keys import any_private_key
 
 EARLIEST: Final = 1
 """The time that selects the whole history."""
@@ -40,7 +39,7 @@ def show_recent_changes(
             if current_options().write_out == "json":
                 write_line(encode_printable(_to_object(summary)))
             else:
-                write_lines(*_lines(summary, reveal=request.reveal), "")
+                write_lines(*_lines(summary), "")
         for reason, warning in zip(page.skipped, page.warnings, strict=True):
             notes[reason] = f"{warning}; add --all" if reason in _LISTED_WITH_ALL else warning
         count += len(shown)
@@ -73,7 +72,7 @@ def _pages(client: Client, request: t.RecentChangesRequest) -> Iterator[t.Recent
         request = replace(request, revision=page.next_revision, limit=remaining)
 
 
-def _lines(summary: t.RevisionSummary, *, reveal: bool) -> Iterator[str]:
+def _lines(summary: t.RevisionSummary) -> Iterator[str]:
     yield f"revision {summary.revision}, {local_time(time_of(summary.time))}"
     yield from details(summary)
     is_withdrawn = False
@@ -86,19 +85,16 @@ def _lines(summary: t.RevisionSummary, *, reveal: bool) -> Iterator[str]:
     for changed in summary.keys:
         is_tried = is_withdrawn and not changed.key.startswith(t.SYSTEM_PREFIX)
         action = f"would have {changed.action}" if is_tried else changed.action
-        yield f"{action} {escape_bytes(changed.key)}  {_values(changed, reveal=reveal)}".rstrip()
+        yield f"{action} {escape_bytes(changed.key)}  {_values(changed)}".rstrip()
     if summary.omitted_keys:
         yield f"and {summary.omitted_keys:,} more"
 
 
-def _values(changed: t.ChangedKey, *, reveal: bool) -> str:
+def _values(changed: t.ChangedKey) -> str:
     """Show the old and the new value, or the parts around their first difference."""
     if changed.action == "deleted":
         return ""
     values = [changed.old_value, changed.value] if changed.has_old_value else [changed.value]
-    # A member of 0.13.0 masks only under a policy.
-    if not reveal and any_private_key(*values):
-        values = [t.MASK] * len(values)
     escaped, start = [escape_bytes(each) for each in values], 0
     if changed.has_old_value and max(map(len, escaped)) > VALUE_WIDTH:
         shared = common_prefix([text.encode() for text in escaped]).decode(errors="ignore")

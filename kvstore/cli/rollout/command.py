@@ -292,7 +292,6 @@ def approve(client: Client, prefix: bytes, digest: str, **options: bool) -> None
         current.id,
         t.RolloutAction.APPROVE,
         digest=digest or current.digest,
-        reviewed_ignore=bool(current.ignore),
     )
     approved = run(api.update(request))
     print(f"approved the rollout of '{escape_bytes(current.prefix)}'")
@@ -376,7 +375,6 @@ def _settings(options: Mapping[str, Any]) -> t.Rollout:
         no_health=options["no_health"],
         ignore=list(options["ignore"]),
         require_traffic=options["require_traffic"],
-        checks_restarts=True,
     )
 
 

@@ -42,10 +42,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         counts_traffic: Whether it publishes ``traffic``. It cannot if it fails to list rollouts.
         last_traffic: For the instances in ``traffic``, the requests and failures in the last 10,
             20, 40 and 80 seconds before the rollout.
-        version: Its kvstore release. It is empty for releases up to 0.13.0.
-
-    ``counts_errors`` and the ``knows_`` fields are always set, because the members and commands of
-    0.13.0 read them.
+        version: Its kvstore release.
     """
 
     name: str = ""
@@ -62,17 +59,12 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     is_truncated: bool = False
     unhealthy: list[str] = []
     errors: dict[str, tuple[int, int, int, int]] = {}
-    counts_errors: bool = False
     kept: list[str] = []
     expired: dict[str, str] | None = None
     traffic: dict[str, tuple[Traffic, Traffic]] = {}
     sticky: list[str] = []
     counts_traffic: bool = False
-    knows_buffer: bool = False
     last_traffic: dict[str, list[tuple[int, int]]] | None = None
-    knows_by_name: bool = False
-    knows_claims: bool = False
-    knows_auth_services: bool = False
     version: str = ""
 
     @classmethod

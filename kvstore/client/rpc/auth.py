@@ -122,8 +122,7 @@ class AuthMethods(ClientMethods):
         if not response.admin:
             raise KvError(
                 Code.UNIMPLEMENTED,
-                "this server lacks the admin permission, and granted only readwrite; upgrade every "
-                "member, run 'kvstore upgrade finalize', and grant it again",
+                "this server lacks the admin permission, and granted only readwrite",
             )
         return response
 

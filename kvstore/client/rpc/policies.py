@@ -1,12 +1,10 @@
 """The Policies service, and the history of rollouts."""
 
 from collections.abc import Sequence
-from functools import partial
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data
-from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 
 
@@ -85,22 +83,15 @@ class PolicyMethods(ClientMethods):
         dry_run: bool,
         may_be_empty: bool = False,
     ) -> t.PolicySetResponse:
-        # During a rolling upgrade, a member of the previous release replaces all rules for SET,
-        # and needs an existing policy for UPDATE.
-        change = partial(
-            t.PolicyChangeRequest,
-            policy=policy,
+        request = t.PolicyChangeRequest(
+            t.PolicyAction.SET,
+            policy,
             rules=rules,
             force=force,
             dry_run=dry_run,
             may_be_empty=may_be_empty,
         )
-        try:
-            return self.call(calls.POLICY_CHANGE, change(t.PolicyAction.UPDATE))
-        except KvError as error:
-            if not ErrorKind.POLICY_NOT_FOUND.matches(error):
-                raise
-        return self.call(calls.POLICY_CHANGE, change(t.PolicyAction.SET))
+        return self.call(calls.POLICY_CHANGE, request)
 
     def policy_delete(
         self, prefix: Data, *, force: bool = False, dry_run: bool = False

@@ -164,7 +164,7 @@ class ViewReader:
 
     def _request(self, wait_seconds: int) -> t.ConfigViewRequest:
         return t.ConfigViewRequest(
-            self._reporter, self._view.revision, self._digest, wait_seconds * 1000, hints=True
+            self._reporter, self._view.revision, self._digest, wait_seconds * 1000
         )
 
     async def _poll(self) -> bytes | None:

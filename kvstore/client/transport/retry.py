@@ -133,7 +133,7 @@ def is_access_denied(error: KvError) -> bool:
 
 
 def is_unknown_call(error: KvError) -> bool:
-    """Check whether the server lacks a call, as etcd and the previous release may."""
+    """Check whether the server lacks a call, as etcd does."""
     return error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
 
 

@@ -107,11 +107,10 @@ def test_verifier_decides_who_is_admitted(new_cluster: ClusterMaker, tmp_path: P
             assert get(port, "/api/", {"Host": "gateway"}) == (403, "")
             assert get(port, "/", {"Host": "api.internal"}) == (403, "")
         status = "{host: api.test, path: /status, service: api, allow: anyone}"
-        # The old gateway cannot read this value, so it needs an earlier version to keep.
-        db.put("gateway/routes/status", status.replace("anyone", "{groups: [partners]}"))
         db.put("gateway/routes/status", status)
-        expect(new, "/status", 200)
-        assert get(new, "/status", forged) == (200, "")
+        for port in (old, new):
+            expect(port, "/status", 200)
+            assert get(port, "/status", forged) == (200, "")
 
         verifier.kill()
         assert [get(port, "/", {"apikey": "key"}) for port in (old, new)] == [(503, "")] * 2

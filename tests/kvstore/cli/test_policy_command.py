@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from kvstore.client import KvError
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.errors import ErrorKind
-from kvstore.types import Policy, PolicyAction
+from kvstore.types import Policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -88,23 +87,6 @@ def test_set_keeps_other_rules_and_delete_needs_force_to_unmask(db, run) -> None
     assert lost(run("policy", "set", "app/", "--secret")) == []
     assert "secret" in lost(run("policy", "delete", "app/", "--force"))
     assert stored(db) == [nested]
-
-
-def test_write_keeps_the_rules_on_a_member_of_the_previous_release(db, monkeypatch) -> None:
-    """Such a member replaces all rules for SET, and needs an existing policy for UPDATE."""
-    client, actions = PolicyMethods(db.transport), []
-    call = client.call
-
-    def previous(row: Any, request: Any) -> Any:
-        actions.append(request.action.name)
-        if request.action == PolicyAction.UPDATE and not stored(db):
-            raise ErrorKind.POLICY_NOT_FOUND.error()
-        return call(row, request)
-
-    monkeypatch.setattr(client, "call", previous)
-    client.policy_set(Policy(prefix=b"app/", secret=True))
-    client.policy_set(Policy(prefix=b"app/", quota_bytes=1000))
-    assert actions == ["UPDATE", "SET", "UPDATE"]
 
 
 @pytest.mark.parametrize(

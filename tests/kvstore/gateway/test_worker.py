@@ -39,14 +39,8 @@ async def running(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Running]:
                 await started.task
 
 
-async def test_status_has_the_version_and_the_fields_that_the_previous_release_reads(
-    running: Running,
-) -> None:
-    status = running.worker._describe()
-    assert status.version == KVSTORE_VERSION
-    for feature in ("buffer", "by_name", "claims", "auth_services"):
-        assert getattr(status, f"knows_{feature}")
-    assert status.counts_errors
+async def test_status_has_the_version(running: Running) -> None:
+    assert running.worker._describe().version == KVSTORE_VERSION
 
 
 async def test_request_that_races_with_shutdown_is_served(

@@ -86,7 +86,7 @@ def listing(count: int, **fields: Any) -> t.RolloutStatusResponse:
         )
         for n in range(count)
     ]
-    return t.RolloutStatusResponse(instances=instances, own_checks=True)
+    return t.RolloutStatusResponse(instances=instances)
 
 
 @pytest.mark.parametrize(

@@ -302,31 +302,6 @@ def test_rollback_can_remove_allow_anyone_under_an_auth_service(site):
     assert site.db.get(NEW_KEY).text == EXPORT
 
 
-def test_gateway_of_the_previous_release_needs_a_version_without_allow_anyone(site):
-    anyone = OPEN + "allow: anyone"
-    site.db.put("gateway/members/short-hosts", "cart\n")
-    site.db.put("gateway/members/new/1", '{"version": "0.14.0"}')
-    site.db.put("gateway/routes/first", anyone.replace("a.test", "b.test"))
-    site.db.put("gateway/members/old/1", '{"knows_auth_services": true}')
-    with pytest.raises(RejectedError, match=r"0\.13\.0 \(old\) cannot read .*503.*--force"):
-        site.cli(f"gateway apply -f {saved('new.yaml', anyone)}")
-    site.db.put(NEW_KEY, OPEN)
-    site.cli("gateway apply -f new.yaml")
-    site.cli(f"gateway apply -f {saved('forced.yaml', anyone)} --force")
-    assert site.db.get(NEW_KEY).text == site.db.get("gateway/routes/forced").text == anyone
-
-
-def test_advice_for_a_previous_gateway_works_under_an_auth_service(site):
-    for key, text in {**GIVEN, SSO_KEY: SSO + "path: /verify"}.items():
-        site.db.put(key, text)
-    site.db.put("gateway/members/old/1", "{}")
-    with pytest.raises(RejectedError, match="first store the route with another allow"):
-        site.rest("PUT", f"/v1/kv/{NEW_KEY}", EXPORT + "allow: anyone")
-    for allow in ("{groups: [admins]}", "anyone"):
-        site.rest("PUT", f"/v1/kv/{NEW_KEY}", f"{EXPORT}allow: {allow}")
-    assert site.db.get(NEW_KEY).text.endswith("anyone")
-
-
 def test_check_parses_only_the_routes_that_changed(protected, monkeypatch):
     protected.db.put(NEW_KEY, "{service: cart, host: b.test}")
     parse = mock.Mock(wraps=reading)

@@ -116,7 +116,6 @@ class Process:
             starting=[_key(each) for each in health.unchecked(instances)],
             unhealthy=[_key(each) for each in instances if health.is_unhealthy(each)],
             errors=dispatcher.errors.measure(now),
-            counts_errors=True,
             traffic=dispatcher.traffic.published,
             last_traffic=dispatcher.traffic.last,
             sticky=dispatcher.traffic.sticky,

@@ -231,7 +231,6 @@ class World:
             "timeout_ms": 20_000,
             "has_check": plan.harm == "check" or (not plan.harm and self.rng.random() < 0.3),
             "by_leader": plan.driver != "command",
-            "checks_restarts": True,
         }
         api = self._api("alice")
         rollout = planned(host, {plan.key: NEW.encode()}, b"config/", **settings)

@@ -179,9 +179,7 @@ class RestDocumentReads(Handlers):
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
-        read = t.ConfigViewRequest(
-            reporter, query.revision, query.digest, _wait_ms(request, query), hints=True
-        )
+        read = t.ConfigViewRequest(reporter, query.revision, query.digest, _wait_ms(request, query))
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         self._documents.remember(caller, (tuple(query.prefix), "", False), view.revision)
         is_known = view.revision == read.revision and (view.unchanged or not read.digest)

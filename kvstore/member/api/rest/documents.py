@@ -301,7 +301,6 @@ class RestDocuments:
     ) -> tuple[t.ConfigViewResponse, Document]:
         """Read the caller's view, get its document, and remember the reader."""
         assert read.reporter is not None, "the route names the prefixes"
-        read.hints = True
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         prefixes = tuple(read.reporter.prefixes)
         empty = _empty_prefixes(view)
@@ -402,7 +401,7 @@ def _type_lines(format_name: str) -> bytes:
 
 @cache
 def _known_format(format_name: str) -> str:
-    # Members copy their readers from each other, and the previous release lacks ``dotnet``.
+    """Return the format under which a reader is recorded."""
     return "json" if format_name == DOTNET else split_separator(format_name)[0]
 
 

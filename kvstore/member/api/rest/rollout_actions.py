@@ -86,7 +86,6 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
         no_check=given.no_check,
         immediate=given.now,
         # The response that has the digest also lists the ignored signals.
-        reviewed_ignore=True,
     )
 
 

@@ -258,7 +258,6 @@ class RestRollouts(Handlers):
             values=not query.keys_only,
             reveal=query.reveal,
             history=query.history,
-            own_checks=True,
         )
         response = await self._listing(read, query.id, caller)
         awaited = {each.id: each.prefix for each in response.rollouts if each.in_progress}

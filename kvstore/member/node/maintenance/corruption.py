@@ -44,8 +44,6 @@ because the member can be compared only once it has caught up.
 _NOTES: Final = "corruption.notes"
 _JUDGE: Final = "corruption.judge"
 _DIVERGED: Final = "corruption.diverged"
-_WITH_LATEST: Final = b"latest"
-"""The body of ``_NOTES``. Without it, the previous release omits the hash at its applied index."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_notes = msgspec.msgpack.Decoder(dict[int, int]).decode
@@ -182,7 +180,7 @@ class CorruptionCheck:
         self._is_collecting = True
         self._note_latest()
         conclude = partial(self._conclude, self._notes)
-        self._peers.call_each(self._view.others, _NOTES, _WITH_LATEST, CALL_SECONDS_MAX, conclude)
+        self._peers.call_each(self._view.others, _NOTES, b"", CALL_SECONDS_MAX, conclude)
 
     def _conclude(self, own_notes: dict[int, int], responses: PeerResponses) -> None:
         self._is_collecting = False

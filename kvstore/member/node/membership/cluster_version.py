@@ -205,8 +205,8 @@ class VersionNegotiator:
     def _reach_baseline(self) -> None:
         """Raise the format to ``BASELINE``, unless a member responds with a lower one.
 
-        Every member tries, because the leader may run the previous release, which does not. A
-        silent member is no obstacle, or one dead member would block all writes.
+        Every member tries. A silent member is no obstacle, or one dead member would block all
+        writes.
         """
         view, target = self._view, BASELINE.state_format
         if self._is_raising or view.now() < self._next_attempt:

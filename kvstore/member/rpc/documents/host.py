@@ -220,7 +220,7 @@ class MemberHost:
 
     async def has_merged_tag(self, prefix: bytes, tags: Sequence[str]) -> bool:
         """Check whether a prefix's merged document has one of these tags, in any format."""
-        read = t.ConfigViewRequest(t.Reporter([prefix]), hints=True)
+        read = t.ConfigViewRequest(t.Reporter([prefix]))
         view = await self.send(calls.CONFIG_VIEW, read)
         return await on_loop(partial(self._has_digest, view, tags))
 

@@ -559,7 +559,7 @@ class RolloutControl:
     async def _forecast(self, rollout: t.Rollout, identity: Identity) -> list[str]:
         """Return the warnings about a new rollout, and reject it if it cannot get its traffic."""
         keys = [each.key for each in rollout.changes]
-        request = t.RolloutStatusRequest(rollout.prefix, keys, own_checks=True)
+        request = t.RolloutStatusRequest(rollout.prefix, keys)
         status = await self._reader(identity).status(request)
         if problem := messages.unmet_requirement(rollout, status):
             raise KvError(Code.FAILED_PRECONDITION, problem)

@@ -44,7 +44,6 @@ def new_rollout(
         caller.message,
         caller.commit,
         no_health=given.no_health,
-        checks_restarts=given.checks_restarts,
         ignore=sorted(set(given.ignore)),
         require_traffic=given.require_traffic,
     )

@@ -90,9 +90,7 @@ class StatusReader:
         visible = [rollout for rollout in rollouts if rollout.changes]
         header = access.backend.header(revision)
         skipped = self._visibility.skipped(request.prefix)
-        return t.RolloutStatusResponse(
-            header, instances, visible, exits, own_checks=True, skipped=skipped
-        )
+        return t.RolloutStatusResponse(header, instances, visible, exits, skipped=skipped)
 
     async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the rollouts in progress and the last finished ones, newest first."""

@@ -280,7 +280,7 @@ def test_copy_from_0_6_is_refreshed_once_read_and_obeys_rejections(tmp_path: Pat
         assert body_of(copies) is None
 
 
-def test_0_6_can_read_a_copy(tmp_path: Path) -> None:
+def test_copy_has_the_documented_layout(tmp_path: Path) -> None:
     save(Copies(tmp_path))
     content = (tmp_path / GOLDEN_NAME).read_bytes().removeprefix(b"KVCOPY1\n")
     key = hmac.digest(SHOP.token.encode(), b"kvstore copy key", "sha256")
@@ -290,7 +290,7 @@ def test_0_6_can_read_a_copy(tmp_path: Path) -> None:
         [7, 5, 3],
         ["config/shop/"],
         "json",
-        True,
+        False,
         0,
         False,
         [],

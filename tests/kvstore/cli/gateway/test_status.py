@@ -121,7 +121,7 @@ def test_instance_state_agrees_with_lookups(run, db, failing, passing, own_check
         assert report["services"][0]["up"] == len(db.instances("web", passing=True))
 
 
-def test_status_lists_inherited_rules_before_the_gateways_are_upgraded(run, db, monkeypatch):
+def test_status_lists_inherited_rules(run, db, monkeypatch):
     monkeypatch.setattr(status, "LATE_SECONDS", 0)
     for name, fields in {
         "admin": "host: a.test, path: /admin/*, allow: {groups: [admins]}",
@@ -131,14 +131,12 @@ def test_status_lists_inherited_rules_before_the_gateways_are_upgraded(run, db, 
     }.items():
         db.put(f"gateway/routes/{name}", f"{{service: web, {fields}}}", force=True)
     assert "warning" not in run("gateway", "status")[2]
-    db.put("gateway/members/old/1", msgspec.json.encode(Gateway(knows_auth_services=True)))
     assert json.loads(run("gateway", "status", "-w=json")[1])["inherited"] == [
         {"route": "export", "from": ["admin"], "whole": True},
         {"route": "www", "from": ["admin"], "whole": False},
     ]
-    _, out, err = run("gateway", "status")
+    out = run("gateway", "status")[1]
     assert re.search(r"export\W+admin\W+all\W+www\W+admin\W+some", out.decode())
-    assert "gateways of 0.13.0 (old) cannot read 'allow: anyone' in route health;" in err
     assert "export" not in run("gateway", "status", "cart")[1].decode()
 
 

@@ -39,7 +39,7 @@ async def test_every_reader_sees_the_same_state(cluster: Cluster) -> None:
         if own_fails is not None:
             await host.call("health_report", t.HealthReportRequest(KEY, lease, own_fails))
         running = [
-            Gateway(f"{number}/1", revisions={"services/": 10**6}, counts_errors=True, **VIEWS[v])
+            Gateway(f"{number}/1", revisions={"services/": 10**6}, **VIEWS[v])
             for number, v in enumerate(views)
         ]
         for each in running:

@@ -104,7 +104,7 @@ async def test_each_required_key_needs_a_canary(cluster: Cluster) -> None:
 async def test_health_needs_only_the_instances_own_permission(cluster: Cluster) -> None:
     host, key = await upgraded(cluster), "services/shop/a"
     await host.put(key.encode(), b'{"address":"host:80","health":"/"}')
-    record = Gateway(errors={key: (50, 48, 9, 0)}, aside=[key], unhealthy=[key], counts_errors=True)
+    record = Gateway(errors={key: (50, 48, 9, 0)}, aside=[key], unhealthy=[key])
     await host.put(
         b"gateway/members/g/1", msgspec.json.encode(record), lease=(await host.grant(60)).ID
     )

@@ -63,7 +63,7 @@ async def test_counts_are_summed_over_all_processes_unless_one_has_none(cluster:
     lease = (await host.grant(60)).ID
 
     async def publish(name: bytes, **fields: Any) -> t.InstanceHealth:
-        record = Gateway(revisions={"services/": 100}, counts_errors=True, **fields)
+        record = Gateway(revisions={"services/": 100}, **fields)
         await host.put(b"gateway/members/" + name, msgspec.json.encode(record), lease=lease)
         return (await status(host)).instances[0].health or t.InstanceHealth()
 
