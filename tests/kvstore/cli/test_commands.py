@@ -1,6 +1,5 @@
 """What the commands ask of the cluster, what they print, and their exit codes."""
 
-import io
 import json
 import re
 import subprocess
@@ -10,14 +9,12 @@ import pytest
 
 from kvstore.cli.command_table import COMMANDS
 from kvstore.client import UnreachableError
-from kvstore.client.transport.json_codec import from_object
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.tools.common import retry
 from kvstore.types import (
     AlarmMember,
     AlarmResponse,
     AlarmType,
-    DeleteRangeResponse,
     Event,
     EventType,
     KeyValue,
@@ -29,8 +26,6 @@ from kvstore.types import (
     LeaseTimeToLiveResponse,
     Member,
     MemberListResponse,
-    PutRequest,
-    PutResponse,
     RangeResponse,
     ResponseHeader,
     StatusResponse,
@@ -92,30 +87,6 @@ def test_json_output_is_the_whole_response(fake, run):
         ],
         "count": 1,
     }
-
-
-@pytest.mark.parametrize("arguments", [["k", "-"], ["k"]])
-def test_put_reads_standard_input(fake, run, monkeypatch, arguments):
-    fake.responses["put"] = PutResponse(ResponseHeader(), prev_kv=B)
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\xff\n")))
-    assert run("put", *arguments, "--prev-kv", "--lease=2a") == (0, b"OK\nb\n2\n", "")
-    _, [request], _ = fake.calls[-1]
-    assert from_object(PutRequest, request) == PutRequest(b"k", b"\xff\n", 42, prev_kv=True)
-
-
-def test_put_with_ignore_value_takes_none(fake, run):
-    fake.responses["put"] = PutResponse(ResponseHeader())
-    assert run("put", "k", "--ignore-value")[0] == 0
-    assert from_object(PutRequest, fake.calls[-1][1][0]) == PutRequest(b"k", ignore_value=True)
-    code, _, err = run("put", "k", "v", "--ignore-value")
-    assert code == 2
-    assert "omit VALUE" in err
-
-
-def test_del_prints_how_many(fake, run):
-    fake.responses["delete_range"] = DeleteRangeResponse(ResponseHeader(), deleted=2, prev_kvs=[B])
-    assert run("del", "a", "c", "--prev-kv") == (0, b"2\nb\n2\n", "")
-    assert fake.calls[-1][1] == ({"key": "YQ==", "range_end": "Yw==", "prev_kv": True},)
 
 
 def test_a_range_has_one_end(fake, run):

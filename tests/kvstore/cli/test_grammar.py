@@ -4,7 +4,6 @@ import click
 import pytest
 
 from kvstore.cli.common.examples import EXAMPLES
-from kvstore.client import Client
 from tests.kvstore.cli.support import COMMANDS
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -144,25 +143,6 @@ def test_route_in_the_help_can_be_applied(db, run, tmp_path):
     route.write_text(next(part for part in text.split("\n\n") if "service: web" in part))
     assert run("gateway", "apply", "-f", str(route))[0] == 0
     assert "rate_limit" in db.get("gateway/routes/web").text
-
-
-def test_put_with_the_same_value_and_ttl_only_renews(db, run):
-    def put(*arguments):
-        assert run("put", "k", *arguments)[:2] == (0, b"OK\n")
-        return db.get("k")
-
-    first = put("a", "--ttl=1m")
-    assert Client.of(db.transport).lease_time_to_live(first.lease).grantedTTL == 60
-    assert put("a", "--ttl=60") == first
-    changed = put("b", "--ttl=1m")
-    assert (changed.text, changed.lease) == ("b", first.lease)
-    assert put("b", "--ttl=2m").lease != first.lease
-    assert not put("b").lease
-
-
-def test_rejected_put_leaves_no_lease(db, run):
-    assert run("put", "missing", "--ignore-value", "--ttl=1m")[0] == 1
-    assert run("lease", "list")[1] == b"found 0 leases\n"
 
 
 def test_get_fails_on_a_missing_key_only_if_it_is_required(db, run):

@@ -7,7 +7,6 @@ import sys
 
 import pytest
 
-from kvstore.cli.keys.editor import Draft
 from kvstore.client.transport import json_codec
 from kvstore.errors import Code, ErrorKind
 from kvstore.tools.gitops.apply_watch import ApplyLoop
@@ -26,10 +25,8 @@ def stored(db) -> dict[str, str]:
     return {item.key: item.text for item in db.items("")}
 
 
-def feed(monkeypatch, text: bytes, *, terminal: bool = False) -> None:
-    stream = io.TextIOWrapper(io.BytesIO(text))
-    monkeypatch.setattr(stream, "isatty", lambda: terminal)
-    monkeypatch.setattr(sys, "stdin", stream)
+def feed(monkeypatch, text: bytes) -> None:
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(text)))
 
 
 @pytest.fixture
@@ -71,30 +68,6 @@ def test_history_shows_messages_and_diffs_without_control_characters(run, db):
     line = run("history", "a", "-w", "json")[1].splitlines()[1].decode()
     assert line.isprintable()
     assert (json.loads(line)["message"], json.loads(line)["diff"]) == (message, ["-1", "+2"])
-
-
-def test_edit_asks_for_a_message_and_masks_conflicts(run, db, monkeypatch):
-    set_policy(db, require_message=True, secret=True)
-    db.put("app/a", "hunter1", message="first")
-    edits = ["hunter3", "hunter4"]
-
-    def edit(draft):
-        if len(edits) == 2:
-            db.put("app/a", "hunter2", message="concurrent")
-        draft.write(edits.pop(0).encode())
-        return 10
-
-    monkeypatch.setattr(Draft, "edit", edit)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
-    feed(monkeypatch, b"rotate\n", terminal=True)
-    code, _, err = run("edit", "app/a")
-    assert (code, "their changes:\n-********\n+********" in err, "hunter" in err) == (
-        0,
-        True,
-        False,
-    )
-    last = db.history("app/a", reveal=True)[-1]
-    assert (last.item.value, last.message) == (b"hunter4", "rotate")
 
 
 def test_apply_records_the_commit_and_whether_the_files_differ(run, db, tmp_path, monkeypatch):

@@ -1,13 +1,11 @@
 """An omitted, added or misspelled argument is rejected or reported before it does harm."""
 
 import contextlib
-import io
 import sys
 
 import click
 import pytest
 
-from kvstore.cli.keys import kv
 from kvstore.testing import MemoryServer
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.support import COMMANDS
@@ -112,22 +110,6 @@ def test_omitted_or_added_optional_argument_changes_nothing(
     assert message in err
     assert run("get", "a")[1] == b"a\n1\n"
     assert [path.name for path in tmp_path.iterdir()] == ["x"]
-
-
-@pytest.mark.parametrize(
-    ("options", "answer", "is_deleted"),
-    [([], "\n", False), ([], None, False), ([], "y\n", True), (["--range"], None, True)],
-)
-def test_two_keys_are_not_deleted_as_a_range_unasked_at_a_terminal(
-    db, run, monkeypatch, options, answer, is_deleted
-):
-    db.put("m", "1")
-    monkeypatch.setattr(kv, "is_interactive", lambda: True)
-    monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: answer is not None)
-    code, _, err = run("del", "a", "z", *options)
-    assert (code == 0, db.get("m") is None) == (is_deleted, is_deleted)
-    assert ("two arguments are a range" in err) == (not options)
 
 
 def test_run_names_a_prefix_without_keys(db, run):

@@ -20,7 +20,8 @@ from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.issuers.jwks import KEYS_MAX
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS, REFRESH_SECONDS, RETRY_SECONDS
 from kvstore.util.password_gate import WINDOW_SECONDS
-from tests.kvstore.gateway.auth.consumers import URL, World, bearer, jwks, staff, status_of
+from tests.kvstore.gateway.consumers import URL, World, bearer, jwks, staff, status_of
+from tests.kvstore.gateway.workers import running_gateways
 from tests.kvstore.routes.callers.support import NOW, public_jwk
 
 
@@ -255,3 +256,24 @@ async def test_unrelated_keys_do_not_rebuild_the_authenticator(world: World) -> 
     before = world.registry.consumers
     world.registry.apply({b"gateway/routes/shop": b"?", b"services/shop/1": None})
     assert world.registry.consumers is before
+
+
+async def test_worker_follows_an_auth_service_and_counts_checks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with running_gateways(monkeypatch) as gateways:
+        worker = await gateways.start()
+        await gateways.put("gateway/routes/app", "{service: web, allow: {groups: [staff]}}")
+        assert await worker.status("http://app.test/") == 401
+        await gateways.put("gateway/issuers/sso", "{service: verifier, path: /, groups: [staff]}")
+        assert await worker.status("http://app.test/") == 503
+        metrics = await worker.metrics()
+        assert metrics['kvstore_gateway_service_instances{service="verifier"}'] == 0
+        labels = 'route="issuers/sso",service="verifier",method="GET",code="503"'
+        assert metrics[f"kvstore_gateway_requests_total{{{labels}}}"] == 1
+
+        # The instance of web admits everyone.
+        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [staff]}")
+        assert await worker.status("http://app.test/") == 200
+        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [others]}")
+        assert await worker.status("http://app.test/") == 401

@@ -1,8 +1,10 @@
 """Tests for ``kvstore edit``: storing the edited value, and keeping the draft on failure."""
 
+import io
 import re
 import shutil
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -266,3 +268,28 @@ def test_concurrent_change_to_a_prefix_survives(run, db, monkeypatch, key, runs)
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)
     assert run("edit", "--prefix", "app/")[0] == 0
     assert (db.get("app/a").text, db.get(key).text, len(seen)) == ("2", "theirs", runs)
+
+
+def test_edit_asks_for_a_message_and_masks_conflicts(run, db, monkeypatch):
+    set_policy(db, require_message=True, secret=True)
+    db.put("app/a", "hunter1", message="first")
+    edits = ["hunter3", "hunter4"]
+
+    def edit(draft):
+        if len(edits) == 2:
+            db.put("app/a", "hunter2", message="concurrent")
+        draft.write(edits.pop(0).encode())
+        return 10
+
+    monkeypatch.setattr(Draft, "edit", edit)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"rotate\n")))
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    code, _, err = run("edit", "app/a")
+    assert (code, "their changes:\n-********\n+********" in err, "hunter" in err) == (
+        0,
+        True,
+        False,
+    )
+    last = db.history("app/a", reveal=True)[-1]
+    assert (last.item.value, last.message) == (b"hunter4", "rotate")

@@ -19,8 +19,7 @@ from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.headers import ALWAYS_SET, PROXY_HEADERS
 from kvstore.routes.headers.client_ip import read_networks
 from kvstore.routes.table.routes import InvalidRoute
-from tests.kvstore.gateway.auth.consumers import KEY, hashed
-from tests.kvstore.gateway.auth.delegated import (
+from tests.kvstore.gateway.delegated import (
     ADMITS,
     EMPTY,
     SSO,
@@ -31,7 +30,7 @@ from tests.kvstore.gateway.auth.delegated import (
 )
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call, encode
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer
-from tests.kvstore.routes.callers.support import public_jwk, token
+from tests.kvstore.routes.callers.support import KEY, hashed, public_jwk, token
 from tests.support.waiting import until
 
 PROTOCOLS = pytest.mark.parametrize("protocol", ["http", "h2c"])

@@ -9,8 +9,8 @@ from kvstore.gateway.proxy import handler
 from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.certificates import names_of_certificate
 from kvstore.routes.parsing.route_parser import read_route
-from tests.kvstore.gateway.auth.consumers import KEY, hashed
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
+from tests.kvstore.routes.callers.support import KEY, hashed
 from tests.kvstore.routes.table.support import ALLOW
 
 BASIC = "Authorization: Basic " + b64encode(b"ada:right").decode()

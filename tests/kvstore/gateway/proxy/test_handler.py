@@ -9,9 +9,8 @@ from kvstore.routes.callers.api_keys import hash_of_key
 from kvstore.routes.callers.authenticator import Authenticator
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.shared.http.head_templates import ID_HEADERS
-from tests.kvstore.gateway.auth.consumers import KEY
 from tests.kvstore.gateway.support import FakeInstance, Gateway, echo_request, gateway
-from tests.kvstore.routes.callers.support import NOW, issuer, token
+from tests.kvstore.routes.callers.support import KEY, NOW, issuer, token
 from tests.kvstore.routes.table.support import ALLOW
 
 

@@ -5,10 +5,10 @@ from base64 import b64encode
 import pytest
 
 from kvstore.routes.headers.client_ip import read_networks
-from tests.kvstore.gateway.auth.consumers import hashed
-from tests.kvstore.gateway.auth.delegated import ADMITS, apply, delegated, route
+from tests.kvstore.gateway.delegated import ADMITS, apply, delegated, route
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call
 from tests.kvstore.gateway.support import gateway
+from tests.kvstore.routes.callers.support import hashed
 
 PROTECTED = "path: /app\nservice: web\nallow: {groups: [staff]}"
 CLAIMS = b"x-forwarded-user x_forwarded_email x-auth-request-groups remote-user remote_user".split()

@@ -14,12 +14,11 @@ from kvstore.gateway.proxy.rechecks import Rechecks
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.websocket import POLICY_VIOLATION
 from kvstore.routes.callers.api_keys import hash_of_key
-from tests.kvstore.gateway.auth.consumers import KEY, hashed
-from tests.kvstore.gateway.auth.delegated import ADMITS, SSO, apply, register, route
+from tests.kvstore.gateway.delegated import ADMITS, SSO, apply, register, route
 from tests.kvstore.gateway.messages import RecordingInstance
 from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer, gateway
 from tests.kvstore.gateway.workers import running_gateways
-from tests.kvstore.routes.callers.support import NOW, public_jwk, token
+from tests.kvstore.routes.callers.support import KEY, NOW, hashed, public_jwk, token
 from tests.support.grpc_instance import GrpcInstance
 from tests.support.waiting import until
 

@@ -1,4 +1,4 @@
-"""Test issuers, keys and tokens."""
+"""Test issuers, keys, tokens and passwords."""
 
 import json
 from base64 import urlsafe_b64encode
@@ -8,10 +8,13 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from jwt.algorithms import get_default_algorithms
 
+from kvstore.routes.callers.api_keys import RANDOM_BYTES, new_key
 from kvstore.routes.callers.issuers import read_issuer
+from kvstore.routes.callers.passwords import hash_of_password
 from kvstore.shared.issuers.issuer import Issuer
 
 NOW = 1_800_000_000.0
+KEY = new_key(b"k" * RANDOM_BYTES)
 
 
 @cache
@@ -74,3 +77,8 @@ def token(
 def encoded(data: bytes) -> bytes:
     """Encode data as unpadded base64url."""
     return urlsafe_b64encode(data).rstrip(b"=")
+
+
+@cache
+def hashed(password: str) -> str:
+    return hash_of_password(password, 4)

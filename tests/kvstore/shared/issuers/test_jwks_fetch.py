@@ -17,7 +17,7 @@ from aiohttp import web
 from kvstore.routes.callers.certificates import names_of_certificate
 from kvstore.shared.issuers.jwks import KEY_SET_BYTES_MAX
 from kvstore.shared.issuers.jwks_cache import IssuerKeys
-from kvstore.shared.issuers.jwks_fetch import fetch_keys
+from kvstore.shared.issuers.jwks_fetch import fetch_keys, proxy_for
 from kvstore.shared.issuers.key_source import DISCOVERY_PATH
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
 from tests.kvstore.routes.callers.support import jwt_issuer, public_jwk
@@ -152,3 +152,32 @@ async def test_keys_are_fetched_through_the_proxy(
         assert list((await load_keys(provider, staff=authority)).published) == ["staff"]
     finally:
         await proxy.stop()
+
+
+@pytest.mark.parametrize(
+    ("url", "exceptions", "is_proxied"),
+    [
+        ("https://id.test/", "", True),
+        ("http://id.test/", "", False),
+        ("https://id.test/", "*", False),
+        ("https://a.id.test/", "other.test, .ID.test", False),
+        ("https://id.test/", "id.test:443", False),
+        ("https://id.test/", "id.test:8443,d.test", True),
+        ("https://10.1.2.3:6443/", "10.0.0.0/8", False),
+        ("https://[fd00::1]/", "10.0.0.0/8", True),
+        ("https://[fd00::1]/", "fd00::1", False),
+    ],
+)
+def test_proxy_follows_the_environment(
+    monkeypatch: pytest.MonkeyPatch, url: str, exceptions: str, is_proxied: bool
+) -> None:
+    monkeypatch.setattr("os.environ", {"HTTPS_PROXY": "proxy.test:3128", "no_proxy": exceptions})
+    assert proxy_for(url) == ("http://proxy.test:3128" if is_proxied else None)
+
+
+def test_unsupported_proxy_is_reported_without_its_password(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("os.environ", {"https_proxy": "socks5://ada:secret@proxy.test"})
+    with pytest.raises(OSError, match=r"^HTTPS_PROXY must be a URL such as http://proxy:3128$"):
+        proxy_for("https://id.test/jwks")

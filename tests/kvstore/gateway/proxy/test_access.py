@@ -15,7 +15,7 @@ from kvstore.routes.explain import explain
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.policy import Rules
 from kvstore.routes.table.routes import GatewayRoute
-from tests.kvstore.gateway.auth.delegated import EMPTY, apply, register
+from tests.kvstore.gateway.delegated import EMPTY, apply, register
 from tests.kvstore.gateway.messages import Message, encode
 from tests.kvstore.gateway.support import (
     FakeInstance,

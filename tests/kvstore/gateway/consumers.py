@@ -1,25 +1,17 @@
-"""Consumer credentials, and a consumer registry with a manual clock."""
+"""A consumer registry with a manual clock, and the tokens of its issuer."""
 
 import asyncio
 import json
-from functools import cache
 
 from kvstore.gateway.consumer_registry import ConsumerRegistry
-from kvstore.routes.callers.api_keys import RANDOM_BYTES, new_key
 from kvstore.routes.callers.authenticator import KeyRefresh
 from kvstore.routes.callers.consumer import Consumer
-from kvstore.routes.callers.passwords import PasswordCheck, hash_of_password
+from kvstore.routes.callers.passwords import PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.routes.callers.support import NOW, public_jwk, token
 
-KEY = new_key(b"k" * RANDOM_BYTES)
 URL = "https://id.test/jwks"
-
-
-@cache
-def hashed(password: str) -> str:
-    return hash_of_password(password, 4)
 
 
 class World:

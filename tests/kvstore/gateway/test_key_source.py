@@ -6,11 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvstore.errors import ConfigError
-from kvstore.routes.callers.issuers import read_issuer
 from kvstore.shared.issuers.jwks_cache import COOLDOWN_SECONDS
-from kvstore.shared.issuers.jwks_fetch import proxy_for
-from tests.kvstore.gateway.auth.consumers import URL, World, bearer, staff, status_of
+from tests.kvstore.gateway.consumers import URL, World, bearer, staff, status_of
 from tests.kvstore.routes.callers.support import public_jwk, token
 
 DISCOVERY = "https://id.test/.well-known/openid-configuration"
@@ -147,37 +144,3 @@ async def test_invalid_discovery_document_is_not_followed(
     assert status_of(await world.authenticate(bearer())) == 503
     assert message in world.registry.keys.failures["staff"]
     assert world.fetched == [DISCOVERY]
-
-
-def test_discovery_requires_an_issuer_url() -> None:
-    with pytest.raises(ConfigError, match="keys: required"):
-        read_issuer("staff", b"issuer: kubernetes/serviceaccount\naudience: shop")
-
-
-@pytest.mark.parametrize(
-    ("url", "exceptions", "is_proxied"),
-    [
-        ("https://id.test/", "", True),
-        ("http://id.test/", "", False),
-        ("https://id.test/", "*", False),
-        ("https://a.id.test/", "other.test, .ID.test", False),
-        ("https://id.test/", "id.test:443", False),
-        ("https://id.test/", "id.test:8443,d.test", True),
-        ("https://10.1.2.3:6443/", "10.0.0.0/8", False),
-        ("https://[fd00::1]/", "10.0.0.0/8", True),
-        ("https://[fd00::1]/", "fd00::1", False),
-    ],
-)
-def test_proxy_follows_the_environment(
-    monkeypatch: pytest.MonkeyPatch, url: str, exceptions: str, is_proxied: bool
-) -> None:
-    monkeypatch.setattr("os.environ", {"HTTPS_PROXY": "proxy.test:3128", "no_proxy": exceptions})
-    assert proxy_for(url) == ("http://proxy.test:3128" if is_proxied else None)
-
-
-def test_unsupported_proxy_is_reported_without_its_password(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("os.environ", {"https_proxy": "socks5://ada:secret@proxy.test"})
-    with pytest.raises(OSError, match=r"^HTTPS_PROXY must be a URL such as http://proxy:3128$"):
-        proxy_for(URL)

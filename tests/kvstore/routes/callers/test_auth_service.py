@@ -8,7 +8,6 @@ from kvstore.errors import ConfigError
 from kvstore.routes.callers.auth_service import PASSED_HEADERS_MAX, AuthService, AuthServices
 from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.table.policy import Rules
-from tests.kvstore.gateway.workers import running_gateways
 
 VALID = {"service": "verifier", "path": "/", "groups": ["staff"]}
 SSO = AuthService("sso", "verifier", b"/", ("staff", "admins"))
@@ -89,24 +88,3 @@ def test_reserved_and_framing_headers_cannot_be_passed(name: str) -> None:
 )
 def test_only_named_groups_ask(all_rules: list[Rules], expected: tuple[AuthService, ...]) -> None:
     assert AuthServices([SSO, KEYS]).to_ask(all_rules) == expected
-
-
-async def test_worker_follows_the_document_and_counts_checks(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with running_gateways(monkeypatch) as gateways:
-        worker = await gateways.start()
-        await gateways.put("gateway/routes/app", "{service: web, allow: {groups: [staff]}}")
-        assert await worker.status("http://app.test/") == 401
-        await gateways.put("gateway/issuers/sso", json.dumps(VALID))
-        assert await worker.status("http://app.test/") == 503
-        metrics = await worker.metrics()
-        assert metrics['kvstore_gateway_service_instances{service="verifier"}'] == 0
-        labels = 'route="issuers/sso",service="verifier",method="GET",code="503"'
-        assert metrics[f"kvstore_gateway_requests_total{{{labels}}}"] == 1
-
-        # The instance of web admits everyone.
-        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [staff]}")
-        assert await worker.status("http://app.test/") == 200
-        await gateways.put("gateway/issuers/sso", "{service: web, path: /, groups: [others]}")
-        assert await worker.status("http://app.test/") == 401

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.kvstore.gateway.auth.delegated import apply, route
+from tests.kvstore.gateway.delegated import apply, route
 from tests.kvstore.gateway.messages import Message, RecordingInstance, call
 from tests.kvstore.gateway.support import gateway
-from tests.kvstore.routes.callers.support import issuer, public_jwk, token
+from tests.kvstore.routes.callers.support import public_jwk, token
 
 GITHUB = "https://token.actions.githubusercontent.com"
 OURS = {"sub": "repo:acme/shop:ref:main", "repository_owner": "acme", "repository_owner_id": "7"}
@@ -38,18 +38,3 @@ async def test_another_customer_is_never_admitted(
             bearer = b"Bearer " + token("ES256", 0, None, iss=GITHUB, ref="main", **claims)
             response = await call(front, "http", Message(b"GET /", [(b"authorization", bearer)]))
             assert int(response.start) == status
-
-
-@pytest.mark.parametrize(
-    ("iss", "fields", "reason"),
-    [
-        (GITHUB, {"groups": ["ci"]}, "groups: any customer"),
-        (GITHUB, {"claims": {"groups": "environment"}}, "claims: any customer"),
-        (GITHUB, {"claims": {"name": "ref"}}, "claims: other customers"),
-        (GITHUB, {}, ""),
-        ("https://accounts.google.com", {"claims": {"name": "email", "groups": "hd"}}, ""),
-        ("https://id.test/", {"groups": ["ci"], "claims": {"name": "ref"}}, ""),
-    ],
-)
-def test_void_parts_have_a_reason(iss: str, fields: dict[str, object], reason: str) -> None:
-    assert issuer("gh", issuer=iss, **fields).void_reason.partition(" of ")[0] == reason

@@ -22,8 +22,7 @@ from kvstore.routes.callers.passwords import (
 )
 from kvstore.routes.errors import GatewayError
 from kvstore.shared.http.request_head import RequestHead
-from tests.kvstore.gateway.auth.consumers import KEY, hashed
-from tests.kvstore.routes.callers.support import NOW, issuer, token
+from tests.kvstore.routes.callers.support import KEY, NOW, hashed, issuer, token
 
 OTHER_KEY = new_key(b"o" * RANDOM_BYTES)
 
