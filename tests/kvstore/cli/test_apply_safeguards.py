@@ -119,47 +119,6 @@ def test_mounted_config_map_with_subfolders_is_read(top, db, run):
     assert stored(db) == {"c/db/main/port": "5432", "c/debug": "on"}
 
 
-@pytest.mark.parametrize(
-    ("prefix", "name", "keys"),
-    [
-        ("app", "port", ["app/port", "app-dev/port"]),
-        ("app", "port", ["appport", "app/port"]),
-        ("app", "port", ["appport", "app2/port"]),
-        ("app", "port", ["apple/port"]),
-        ("app", "/port", ["app/port", "app-dev/port"]),
-        ("app", "/port", ["app/port", "apple"]),
-        ("/a/app_", "port", ["/a/app_/port"]),
-    ],
-)
-def test_missing_slash_prevents_pruning(tmp_path, db, run, prefix, name, keys):
-    place = tmp_path / "keys.yaml"
-    place.write_text(f"prefix: {prefix}\nkeys:\n  {name}: new\n")
-    before = fill(db, *keys)
-    code, out, err = run(*PRUNE, str(place))
-    assert (code != 0, out, stored(db)) == (True, b"", before)
-    assert f"use the prefix '{prefix}/'" in err
-    assert run("diff", str(place)) == (2, b"", err)
-    code, _, err = run("apply", "--dry-run", "--force", str(place))
-    assert (code, err.startswith("warning: prefix "), "--prune" in err) == (0, True, False)
-
-
-@pytest.mark.parametrize(
-    ("prefix", "name", "keys"),
-    [
-        ("app.", "port", ["app.gone"]),
-        ("node", "1/url", ["node1/url", "node2/url"]),
-        ("app", "/port", ["app/gone"]),
-        ("''", "port", ["/gone"]),
-    ],
-)
-def test_intended_prefix_needs_no_slash(tmp_path, db, run, prefix, name, keys):
-    place = tmp_path / "keys.yaml"
-    place.write_text(f"prefix: {prefix}\nkeys:\n  {name}: new\n")
-    fill(db, *keys)
-    assert run(*PRUNE, str(place))[::2] == (0, "")
-    assert stored(db) == {prefix.strip("'") + name: "new"}
-
-
 def test_export_of_a_literal_prefix_can_be_applied_to_an_empty_store(tmp_path, db, run):
     before = fill(db, "app/port", "apple")
     (tmp_path / "keys.yaml").write_bytes(run("export", "app", "-")[1].partition(b"# stamp")[0])

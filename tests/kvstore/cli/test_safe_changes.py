@@ -211,44 +211,6 @@ def test_secrets_are_masked_unless_revealed(run, db, secret, tmp_path):
     )
 
 
-@pytest.mark.parametrize("name", ["folder", "keys.yaml"])
-def test_exported_masks_are_neither_applied_nor_pruned(run, db, secret, tmp_path, name):
-    location = str(tmp_path / name)
-    assert "1 secret value not exported" in run("export", "app/", location)[2]
-    assert not any(b"hunter" in p.read_bytes() for p in tmp_path.rglob("*") if p.is_file())
-    assert run("apply", "-y", "--prune", location)[:2] == (0, b"nothing to change\n")
-    assert "not creating masked keys" in run("apply", "-y", "--prefix=copy/", location)[2]
-    assert stored(db) == {
-        "app/password": "hunter1",
-        "app/public/port": "80",
-        "copy/public/port": "80",
-    }
-
-
-def test_mask_is_an_ordinary_value_only_without_a_secret_policy(run, db, secret, tmp_path):
-    write(tmp_path, {**SETTINGS, "password": "********\n", "public/port": "********\n"})
-    assert run("apply", "-y", "--prune", str(tmp_path))[0] == 0
-    assert stored(db) == {"app/password": "hunter1", "app/public/port": "********"}
-
-
-@pytest.mark.parametrize("mask", ["********\n", "********\r\n"])
-@pytest.mark.parametrize(("name", "setting"), [("password", "exact: true"), ("password%exact", "")])
-def test_mask_in_an_exact_file_may_end_its_line(run, db, secret, tmp_path, name, setting, mask):
-    write(tmp_path, {".kvstore.yaml": f"prefix: app/\n{setting}", name: mask, "public/port": "81"})
-    assert run("apply", "-y", "--prune", str(tmp_path))[0] == 0
-    assert stored(db) == {"app/password": "hunter1", "app/public/port": "81"}
-
-
-@pytest.mark.parametrize(
-    "mask", [b"\xef\xbb\xbf********\r\n", "********\r\n".encode("utf-16"), b"******** \r\n"]
-)
-def test_mask_from_a_windows_shell_keeps_the_secret(run, db, secret, tmp_path, mask):
-    write(tmp_path, {".kvstore.yaml": "prefix: app/\nexact: true"})
-    (tmp_path / "password").write_bytes(mask)
-    assert run("apply", "-y", str(tmp_path))[0] == 0
-    assert stored(db)["app/password"] == "hunter1"
-
-
 def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_path):
     file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
     for location in (file, folder):

@@ -1,8 +1,9 @@
-"""The member that a row runs against."""
+"""The member that a row runs against, empty or with a secret."""
 
 import pytest
 
 from kvstore.member.config.sources import CLIENT_VARIABLES
+from tests.rules.changes.secret_steps import PIN, SHOP, mask
 from tests.rules.changes.site import open_site
 
 
@@ -14,3 +15,12 @@ def site(run, tmp_path, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     with open_site(run) as site:
         yield site
+
+
+@pytest.fixture
+def shop(site):
+    """Return a site whose ``shop/`` has an ordinary key and a secret."""
+    for key, value in SHOP.items():
+        site.db.put(key, value)
+    mask(PIN)(site)
+    return site

@@ -5,6 +5,12 @@ from pathlib import Path
 
 from kvstore import types as t
 
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+PIN = "shop/db/pin"
+SHOP = {"shop/db/host": "db1", PIN: "hunter2"}
+
 
 def mask(*prefixes):
     def prepare(site):

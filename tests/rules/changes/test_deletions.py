@@ -1,5 +1,8 @@
 """A deletion of a prefix touches only the keys that it names."""
 
+from functools import partial
+from pathlib import Path
+
 import pytest
 
 from kvstore import types as t
@@ -152,3 +155,48 @@ def test_user_who_may_only_write_can_delete_a_prefix(filled):
     client.auth_enable()
 
     assert filled.cli("del --prefix node --user cleaner:secret") == "2\n"
+
+
+def prepare_prune(site, prefix, name, keys):
+    """Store some keys, and write a file that has only one key under a prefix."""
+    Path("keys.yaml").write_text(f"prefix: {prefix}\nkeys:\n  {name}: new\n")
+    for key in keys:
+        site.db.put(key, "old")
+
+
+@pytest.mark.parametrize(
+    ("prefix", "name", "keys"),
+    [
+        ("app", "port", ["app/port", "app-dev/port"]),
+        ("app", "port", ["appport", "app/port"]),
+        ("app", "port", ["appport", "app2/port"]),
+        ("app", "port", ["apple/port"]),
+        ("app", "/port", ["app/port", "app-dev/port"]),
+        ("app", "/port", ["app/port", "apple"]),
+        ("/a/app_", "port", ["/a/app_/port"]),
+    ],
+)
+def test_missing_slash_prevents_pruning(site, run, prefix, name, keys):
+    prepare_prune(site, prefix, name, keys)
+    command = partial(run, f"--endpoints={site.url}")
+    code, output, errors = command("apply", "--yes", "--prune", "keys.yaml")
+    assert (code != 0, output, site.contents()) == (True, b"", dict.fromkeys(keys, "old"))
+    assert f"use the prefix '{prefix}/'" in errors
+    assert command("diff", "keys.yaml") == (2, b"", errors)
+    code, _, errors = command("apply", "--dry-run", "--force", "keys.yaml")
+    assert (code, errors.startswith("warning: prefix "), "--prune" in errors) == (0, True, False)
+
+
+@pytest.mark.parametrize(
+    ("prefix", "name", "keys"),
+    [
+        ("app.", "port", ["app.gone"]),
+        ("node", "1/url", ["node1/url", "node2/url"]),
+        ("app", "/port", ["app/gone"]),
+        ("''", "port", ["/gone"]),
+    ],
+)
+def test_intended_prefix_needs_no_slash(site, run, prefix, name, keys):
+    prepare_prune(site, prefix, name, keys)
+    assert run(f"--endpoints={site.url}", "apply", "--yes", "--prune", "keys.yaml")[::2] == (0, "")
+    assert site.contents() == {prefix.strip("'") + name: "new"}

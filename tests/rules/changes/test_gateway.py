@@ -29,6 +29,7 @@ ADA = "tokens: [{issuer: id, subject: ada}]\n"
 ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
 GIVEN = {"services/web/1": "127.0.0.1:1", ADMIN_KEY: ADMIN}
 EXPOSES = "exposes service web.*Nothing was written.*[Ff]orce"
+DELETION_EXPOSES = "deleting route admin exposes service web"
 
 
 def option(force: bool) -> str:
@@ -281,6 +282,53 @@ def test_deletion_of_all_keys_is_checked_too(protected):
     ):
         with pytest.raises(RejectedError, match="exposes service web"):
             delete()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "del gateway/ --prefix",
+        "del g h",
+        "del a --from-key",
+        "del --all",
+        "revert 3",
+        "apply routes.yaml --prefix gateway/routes/ --prune --yes",
+    ],
+)
+def test_indirect_deletion_of_a_protected_route_must_be_forced(site, line):
+    saved("routes.yaml", "other: '{service: web, path: /other}'")
+    for key, value in GIVEN.items():
+        site.db.put(key, value)
+    for options in ("--dry-run", ""):
+        with pytest.raises(RejectedError, match=DELETION_EXPOSES):
+            site.cli(f"{line} {options}")
+    assert site.contents() == GIVEN
+    _, _, first_warning = site.cli(f"{line} --force").partition("warning: ")
+    assert first_warning.startswith(DELETION_EXPOSES)
+    assert site.db.get(ADMIN_KEY) is None
+
+
+def test_deletion_is_rejected_even_if_only_the_last_valid_version_has_allow(site):
+    site.db.put(ADMIN_KEY, "host: a.test\nservice: web\nallow: {groups: [admins]}")
+    site.db.put(ADMIN_KEY, "servce: web", force=True)
+    for options in ("--dry-run", ""):
+        with pytest.raises(RejectedError, match=DELETION_EXPOSES):
+            site.cli(f"gateway delete admin {options}")
+    assert DELETION_EXPOSES in site.cli("gateway delete admin --force")
+    assert site.db.get(ADMIN_KEY) is None
+
+
+def test_transaction_is_rejected_only_for_the_branch_that_runs(protected):
+    typed = f'ver("absent") = "%d"\n\ndel {ADMIN_KEY}\n\nput a b\n\n'.encode()
+    assert "exposes" not in protected.cli("txn", typed % 1)
+    with pytest.raises(RejectedError, match=DELETION_EXPOSES):
+        protected.cli("txn", typed % 0)
+
+
+def test_renaming_a_protected_route_is_harmless(site):
+    for key, value in GIVEN.items():
+        site.db.put(key, value)
+    assert "warning" not in site.cli(f"mv {ADMIN_KEY} {NEW_KEY}")
 
 
 def test_force_stores_an_invalid_document_only_to_restore_the_past(site):

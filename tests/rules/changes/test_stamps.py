@@ -8,6 +8,7 @@ import pytest
 
 from kvstore.client import attributed
 from kvstore.errors import Code, KvError
+from tests.kvstore.tools.gitops.repositories import commit, isolate
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
@@ -148,3 +149,60 @@ def test_unreadable_history_does_not_let_an_export_undo_a_deletion(site, exporte
     ):
         WAYS[way](site, ["shop"])
     assert "shop/zone" not in site.contents()
+
+
+def is_only_a_plan(text):
+    """Check that nothing follows a command's summary, as a notice on standard error would."""
+    return re.search(r"revision \d+\n\Z", text) is not None
+
+
+@pytest.fixture(params=["yaml", "document"])
+def printed(request, site, exported, tmp_path, monkeypatch):
+    """Return a function that exports to standard output. Its result edits and applies that."""
+    isolate(monkeypatch, tmp_path)
+
+    def print_export():
+        text = site.cli(f"export --format {request.param} shop/ -")
+
+        def send(greeting, name="shop"):
+            Path(f"{name}.yaml").write_text(text.replace("hello", greeting))
+            return apply(site, name)
+
+        return send
+
+    return print_export
+
+
+def test_apply_accepts_only_the_versions_from_its_own_export(site, printed):
+    mine, theirs = printed(), printed()
+    for greeting in ("hola", "ciao"):
+        assert is_only_a_plan(mine(greeting))
+    with pytest.raises(RejectedError, match="shop/greeting was changed after the export"):
+        theirs("hej")
+    site.db.delete("shop/zone")
+    with pytest.raises(RejectedError, match="shop/zone was deleted after the export"):
+        mine("salut")
+    assert site.contents() == {"shop/greeting": "ciao", "shop/pool": "small"}
+
+
+def test_apply_ignores_the_stamp_in_git_even_without_the_command(
+    site, printed, tmp_path, monkeypatch
+):
+    send = printed()
+    commit(tmp_path / "repository", {"shop.yaml": ""})
+    site.db.put("shop/pool", "large")
+    send("hola", "repository/shop")
+    site.db.put("shop/pool", "large")
+    monkeypatch.setenv("PATH", "")
+    send("bonjour", "repository/shop")
+    assert site.contents() == STORED | GREETED
+
+
+def test_stamp_does_not_apply_to_another_prefix_or_to_the_past(site, exported):
+    Path("shop.yaml").write_text(site.cli("export shop/ -"))
+    revision = site.db.put("prod/pool", "large")
+    assert is_only_a_plan(site.cli("apply -y --prefix prod/ shop.yaml"))
+    site.db.put("shop/pool", "large")
+    Path("shop.yaml").write_text(site.cli(f"export --rev {revision} shop/ -"))
+    assert is_only_a_plan(site.cli("apply -y shop.yaml"))
+    assert site.contents()["shop/pool"] == "small"

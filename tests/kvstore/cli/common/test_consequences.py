@@ -1,9 +1,7 @@
 """Commands warn about what they break or expose, with and without ``--dry-run``."""
 
-import io
 import json
 import shlex
-import sys
 from unittest.mock import AsyncMock
 
 import pytest
@@ -22,7 +20,6 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 OPEN = "path: /invoices/*\nservice: billing\n"
 PROTECTED = OPEN + "allow: {groups: [staff], consumers: [bob, 'id:eve']}\n"
 ROUTE = "gateway/routes/invoices"
-EXPOSED = "route invoices exposes service billing"
 CLOSED = (
     "route invoices blocks calls by name to service billing; to admit callers, add a route with "
     "by_name: true and its own allow"
@@ -64,41 +61,6 @@ def rename(db, old, new):
 # --- Gateway documents ----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    "command",
-    [
-        "del gateway/ --prefix",
-        "del g h",
-        "del a --from-key",
-        "del --all",
-        "revert 3",
-        "apply {files} --prefix gateway/routes/ --prune --yes",
-    ],
-)
-def test_every_way_to_delete_a_protected_route_must_be_forced(run, warned, db, tmp_path, command):
-    (files := tmp_path / "routes.yaml").write_text("other: '{service: billing, path: /other}'")
-    command = command.format(files=files)
-    db.put("services/billing/1", "10.0.0.7:80")
-    db.put(ROUTE, PROTECTED)
-    for line in (f"{command} --dry-run", command):
-        code, _, err = run(*shlex.split(line))
-        assert code
-        assert f"deleting {EXPOSED}" in err
-    assert db.get(ROUTE) is not None
-    assert warned(f"{command} --force")[0].startswith(f"deleting {EXPOSED}")
-    assert db.get(ROUTE) is None
-
-
-def test_transaction_is_rejected_only_for_the_branch_that_runs(run, db, monkeypatch):
-    db.put("services/billing/1", "10.0.0.7:80")
-    db.put(ROUTE, PROTECTED)
-    for version, is_rejected in ((1, False), (0, True)):
-        typed = f'ver("absent") = "{version}"\n\ndel {ROUTE}\n\nput a b\n\n'
-        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(typed.encode())))
-        code, _, err = run("txn")
-        assert (bool(code), EXPOSED in err) == (is_rejected, is_rejected)
-
-
 def test_first_rule_of_a_service_warns_that_it_blocks_calls_by_name(warned, db):
     db.put("services/billing/1", "10.0.0.7:80")
     db.put(ROUTE, OPEN)
@@ -117,12 +79,6 @@ def test_commands_and_the_console_share_the_plan(db, run):
     assert lowlevel.run(consequences.summary_of(Reader.of(db.transport), deletion)) == [
         f"would change access: {line}"
     ]
-
-
-def test_renaming_a_protected_route_is_harmless(warned, db):
-    db.put("services/billing/1", "10.0.0.7:80")
-    db.put(ROUTE, PROTECTED)
-    assert warned(f"mv {ROUTE} gateway/routes/bills") == []
 
 
 def test_route_change_warns_only_if_it_leaves_no_instance(warned, db):

@@ -181,15 +181,6 @@ def test_consumer_keys_are_printed_once_and_stored_as_hashes(run, db, monkeypatc
     assert read_consumer("bob", db.get("gateway/consumers/bob").value).password
 
 
-def test_deleting_a_route_is_rejected_even_if_only_its_last_valid_version_has_allow(run, db):
-    db.put("gateway/routes/shop", "host: a.test\nservice: shop\nallow: {groups: [staff]}")
-    db.put("gateway/routes/shop", "servce: shop", force=True)
-    for options, expected in ((["--dry-run"], 1), ([], 1), (["--force"], 0)):
-        code, _, err = run("gateway", "delete", "shop", *options)
-        assert (code, "deleting route shop exposes service shop" in err) == (expected, True)
-    assert db.get("gateway/routes/shop") is None
-
-
 def test_route_that_never_applies_is_stored_with_one_warning(run, tmp_path):
     (tmp_path / "a.yaml").write_text("service: shop\npath: /a/*\nallow: {groups: [staff]}")
     (tmp_path / "b.yaml").write_text("service: shop\nby_name: true")

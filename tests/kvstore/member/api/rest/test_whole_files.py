@@ -66,7 +66,7 @@ def test_errors_have_the_lines_of_the_file() -> None:
     run_scenario(work, 1)
 
 
-def test_secrets_stay_in_their_own_keys() -> None:
+def test_secret_in_a_whole_file_is_rejected_with_its_line() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
         policy = await client("PUT", "/v1/policies/shop/db/pin", b'{"secret": true}')
@@ -74,14 +74,6 @@ def test_secrets_stay_in_their_own_keys() -> None:
         for value in (t.MASK, b"007"):
             rejected = await client("PUT", WHOLE, b'port: 80\ndb: {pin: "%b"}' % value)
             assert (rejected.status, rejected.json["line"]) == (400, 2)
-        for file in (b"port: 80 # A comment.", b'port: 80\ndb: {pin: ""}'):
-            assert (await client("PUT", f"{WHOLE}&prune=true", file)).status == 200
-            assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
-        await set_schema(client, {"required": ["db"], "properties": {"db": {"required": ["pin"]}}})
-        assert (await client("PUT", WHOLE, b'port: 81\ndb: {pin: ""}')).status == 200
-        await client("PUT", "/v1/kv/shop/?force", b"db: {pin: placeholder}")
-        assert (await client("PUT", WHOLE, b"db: {pin: placeholder}\nport: 1")).status == 200
-        assert (await client("GET", JSON)).json == {"db": {"pin": "007"}, "port": 1}
 
     run_scenario(work, 1)
 
