@@ -5,9 +5,6 @@ from pathlib import Path
 
 from kvstore import types as t
 
-pytest_plugins = ["kvstore.testing.fixtures"]
-
-
 PIN = "shop/db/pin"
 SHOP = {"shop/db/host": "db1", PIN: "hunter2"}
 

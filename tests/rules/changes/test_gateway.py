@@ -309,7 +309,8 @@ def test_indirect_deletion_of_a_protected_route_must_be_forced(site, line):
 
 
 def test_deletion_is_rejected_even_if_only_the_last_valid_version_has_allow(site):
-    site.db.put(ADMIN_KEY, "host: a.test\nservice: web\nallow: {groups: [admins]}")
+    for key, value in GIVEN.items():
+        site.db.put(key, value)
     site.db.put(ADMIN_KEY, "servce: web", force=True)
     for options in ("--dry-run", ""):
         with pytest.raises(RejectedError, match=DELETION_EXPOSES):
