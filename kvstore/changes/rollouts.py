@@ -1,6 +1,5 @@
 """The rollouts and instances that a command must account for when it reads or changes keys."""
 
-import shlex
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -9,7 +8,7 @@ from kvstore.client.settings.config_view import is_unsupported
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.prefixes import common_prefix
-from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
 
 if TYPE_CHECKING:
     from kvstore.changes.consequences import KeyChanges
@@ -74,7 +73,7 @@ def state_of(rollout: t.Rollout) -> str:
 
 def next_steps(rollout: t.Rollout) -> str:
     """Name the commands that continue or end a rollout in progress."""
-    prefix = shlex.quote(escape_bytes(rollout.prefix))
+    prefix = command(rollout.prefix)
     abort = f"kvstore rollout abort {prefix}"
     if rollout.awaits_approval:
         return f"have another user run: kvstore rollout approve {prefix}, or run: {abort}"

@@ -17,6 +17,7 @@ from kvstore.cli.previewed import PreviewedChange
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
+from kvstore.util.quoting import command
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -59,9 +60,9 @@ def promote(client: Client, source_prefix: str, target_prefix: str, **options: A
         change = PreviewedChange(client, request, options)
     except KvError as error:
         if ErrorKind.PERMISSION_DENIED.matches(error) and "/" not in source_prefix + target_prefix:
+            prefixes = command(f"config/{source_prefix}/", f"config/{target_prefix}/")
             error.hint = (
-                "SOURCE and TARGET are prefixes; did you mean "
-                f"'kvstore promote config/{source_prefix}/ config/{target_prefix}/'?"
+                f"SOURCE and TARGET are prefixes; did you mean 'kvstore promote {prefixes}'?"
             )
         raise
     if asks and change.preview.changes and not sys.stdin.isatty():

@@ -1,6 +1,5 @@
 """``kvstore revert``: undo one revision, or return a prefix to an earlier state."""
 
-import shlex
 import sys
 from datetime import datetime
 from typing import Any
@@ -14,7 +13,6 @@ from kvstore.changes.policies import Policies
 from kvstore.cli.backup.source import BackupSource, backup_options
 from kvstore.cli.common.commit import ADD_ROLLOUT, Committer
 from kvstore.cli.common.dry_run import dry_run_option
-from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
@@ -28,6 +26,7 @@ from kvstore.client.prefix_history import revert_source
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types.prefixes import check_all_keys
+from kvstore.util import quoting
 from kvstore.util.quoting import counted, escape_bytes
 
 
@@ -39,7 +38,7 @@ class _RevisionType(click.IntRange):
         try:
             int(value)
         except ValueError:
-            key = shlex.quote(escape_text(value))
+            key = quoting.command(value)
             command = f"history {key} --restore"
             if value.endswith("/"):
                 command = f"revert --prefix {key} --to"

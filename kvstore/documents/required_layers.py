@@ -5,12 +5,11 @@ supply their values unnoticed. The empty key that equals the prefix marks a laye
 purpose.
 """
 
-import shlex
 from collections.abc import Iterable, Sequence
 
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.type_markers import is_marker
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import command, escape_bytes
 
 
 def has_keys(items: Iterable[tuple[bytes, bytes]]) -> bool:
@@ -37,16 +36,18 @@ def optional_layers(prefixes: Sequence[bytes], names: Iterable[bytes]) -> tuple[
 def describe_missing(missing: Sequence[bytes], option: str, *, is_past: bool = False) -> str:
     """Return the error for required layers without keys.
 
-    ``option`` spells how the reader marks the layer ``{}`` as optional.
+    ``option`` spells how the reader marks the layer ``{}`` as optional. A command line has
+    ``{word}`` instead, which is quoted for a shell.
     """
     names = list(dict.fromkeys(map(escape_bytes, missing)))
+    optional = option.format(names[0], word=command(missing[0]))
     if is_past:
         return (
             f"there were no keys under {', '.join(names)} at that time; check the spelling, or "
-            f"read a later revision. If a layer may be empty, add {option.format(names[0])}"
+            f"read a later revision. If a layer may be empty, add {optional}"
         )
     return (
         f"there are no keys under {', '.join(names)}; check the spelling, or store the keys. "
-        f"If a layer may be empty, add {option.format(names[0])}, or mark it as empty on purpose: "
-        f"kvstore put {shlex.quote(names[0])} ''"
+        f"If a layer may be empty, add {optional}, or mark it as empty on purpose: "
+        f"kvstore put {command(missing[0])} ''"
     )

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from kvstore.health.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed
 from kvstore.health.member_checks import check_certificate_expiry, connection_limit
 from kvstore.health.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
+from kvstore.util.quoting import command
 from kvstore.util.version_order import version_order
 
 _PROTOCOL_HINT: Final = (
@@ -88,7 +89,7 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
     if running := [each for each in unreachable if each.is_protocol_error]:
         return problem(
             advice=f"{reasons}. {_PROTOCOL_HINT}",
-            command=f"curl -v {running[0].url}/health",
+            command=command("curl", "-v", f"{running[0].url}/health"),
             runbook="docs/operations/tls.md",
         )
     return problem(
@@ -139,7 +140,7 @@ def _unreachable_endpoint(cluster: ClusterHealth, endpoint: EndpointStatus) -> P
         id="endpoint-silent",
         title=f"{endpoint.url} cannot be reached",
         advice=f"{endpoint.error}. {hint}",
-        command=f"curl -v {endpoint.url}/health",
+        command=command("curl", "-v", f"{endpoint.url}/health"),
         runbook="docs/runbooks/members.md#etcdmembersdown",
     )
 
@@ -151,7 +152,7 @@ def _rejected(endpoint: EndpointStatus) -> Problem:
             title=f"{endpoint.url} cannot serve the health request",
             advice=f"{endpoint.error.rstrip('.')}. The member may be overloaded, or a login may "
             "need a quorum. Its log, or that of a proxy in front of it, has the cause.",
-            command=f"curl -v {endpoint.url}/readyz",
+            command=command("curl", "-v", f"{endpoint.url}/readyz"),
             runbook="docs/runbooks/members.md#a-member-is-not-ready",
         )
     return warning(

@@ -4,7 +4,6 @@ Thresholds and wording match the alerts in ``deploy/`` and their runbooks. Unlik
 waits for minutes before it fires, a problem is reported as soon as it is seen.
 """
 
-import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -32,6 +31,7 @@ from kvstore.health.restore_checks import with_missing_joins
 from kvstore.health.split_checks import deferred, find_split
 from kvstore.health.token_checks import check_tokens
 from kvstore.util.durations import format_duration
+from kvstore.util.quoting import command
 from kvstore.util.sizes import format_size
 from kvstore.util.version_order import version_order
 from kvstore.version import BASELINE_FORMAT, PREVIOUS_VERSION
@@ -246,7 +246,7 @@ def quota_finding(quota: PrefixQuota) -> Problem:
     if quota.prefix is None:
         subject, argument = "A prefix that this user may not read", "PREFIX"
     else:
-        subject, argument = f'The prefix "{quota.prefix}"', shlex.quote(quota.prefix)
+        subject, argument = f'The prefix "{quota.prefix}"', command(quota.prefix)
     usage = f"{subject} uses {quota.share:.0%} of its quota of {format_size(quota.quota_bytes)}"
     advice = (
         "Replaced and deleted values count until they are compacted, and while a policy keeps "

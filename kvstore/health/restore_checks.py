@@ -1,6 +1,5 @@
 """Detects a restore whose ``--join`` steps are missing."""
 
-import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -9,6 +8,7 @@ from msgspec.structs import replace
 from kvstore.health.formatting import listed
 from kvstore.health.models import ClientView, ClusterHealth, Problem
 from kvstore.health.split_checks import ADVISE_MEMBERSHIP_CHANGE
+from kvstore.util import quoting
 
 _CONSEQUENCES: Final = (
     *ADVISE_MEMBERSHIP_CHANGE,
@@ -61,6 +61,6 @@ def _missing_joins(cluster: ClusterHealth) -> Problem | None:
         "The command stops the member and archives its data, with any writes that the "
         f"old cluster has accepted since then. If a machine is lost, {if_lost}. If you used "
         "'snapshot restore' or 'import', repeat that on each member instead.",
-        command=f"kvstore recover --join={shlex.quote(seed.peer_urls[0])} --data-dir=DIR",
+        command=f"kvstore recover --join={quoting.command(seed.peer_urls[0])} --data-dir=DIR",
         runbook="docs/operations/recovery.md#restoring",
     )

@@ -1,6 +1,5 @@
 """Checks of rollouts and instances. They run in the client, and see only what its user may read."""
 
-import shlex
 from collections.abc import Iterator
 from typing import Final
 
@@ -14,7 +13,7 @@ from kvstore.types import (
     RolloutStatusResponse,
 )
 from kvstore.types.unreadable_files import unreadable_warnings
-from kvstore.util.quoting import some_of
+from kvstore.util.quoting import command, some_of
 
 NAMED_MAX: Final = 5
 """The number of instances that a problem names."""
@@ -49,7 +48,7 @@ def _awaiting_approval(rollout: Rollout) -> Problem:
         title=f"The rollout of '{prefix}' by {rollout.user} is awaiting approval",
         advice="No other rollout of these keys can start. Have a different user approve it, or "
         "decline it with 'kvstore rollout abort'.",
-        command=f"kvstore rollout approve {shlex.quote(prefix)}",
+        command=f"kvstore rollout approve {command(rollout.prefix)}",
         runbook="docs/runbooks/rollouts.md#kvstorerolloutawaitingapproval",
     )
 
@@ -62,7 +61,7 @@ def _rolled_back(rollout: Rollout) -> Problem:
         title=f"The last rollout of '{prefix}' was rolled back",
         advice=f"The stored values did not change. Fix the change, and roll it out again. The "
         f"reason was: {rollout.reason}",
-        command=f"kvstore rollout list {shlex.quote(prefix)}",
+        command=f"kvstore rollout list {command(rollout.prefix)}",
         runbook="docs/runbooks/rollouts.md#kvstorerolloutrolledback",
     )
 
@@ -75,7 +74,7 @@ def _paused(rollout: Rollout) -> Problem:
         advice="Its command has stopped. Its canaries keep running values that are not in the "
         "store, and no other rollout of these keys can start. Continue it with 'kvstore rollout "
         "resume', or end it with 'kvstore rollout abort'.",
-        command=f"kvstore rollout status {shlex.quote(prefix)}",
+        command=f"kvstore rollout status {command(rollout.prefix)}",
         runbook="docs/runbooks/rollouts.md#kvstorerolloutpaused",
     )
 

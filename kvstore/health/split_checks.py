@@ -1,6 +1,5 @@
 """Detects two clusters where one is expected, as when lost members return after a recovery."""
 
-import shlex
 from typing import Final
 
 from msgspec.structs import replace
@@ -8,6 +7,7 @@ from msgspec.structs import replace
 from kvstore.health.connection_problems import other_cluster_reports, quote
 from kvstore.health.formatting import listed
 from kvstore.health.models import ClientView, ClusterHealth, Problem
+from kvstore.util.quoting import command
 
 _RUNBOOK: Final = "docs/runbooks/members.md#two-clusters"
 _STEPS: Final = (
@@ -70,6 +70,6 @@ def _separate_endpoints(client: ClientView) -> Problem:
         advice=f"Clients with this endpoint list read and write different data: {groups}. "
         f"{_STEPS} After 'kvstore recover', keep the recovered cluster, even if it is the smaller "
         "one. The rest of this report covers the first.",
-        command=f"kvstore doctor --endpoints={shlex.quote(','.join(client.clusters[1]))}",
+        command=f"kvstore doctor --endpoints={command(','.join(client.clusters[1]))}",
         runbook=_RUNBOOK,
     )

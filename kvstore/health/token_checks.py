@@ -1,11 +1,11 @@
 """Checks for service tokens that are in use and about to expire."""
 
-import shlex
 from collections.abc import Iterator
 from typing import Final
 
 from kvstore.health.formatting import DAY
 from kvstore.health.models import ClusterHealth, Problem, TokenExpiry, warning
+from kvstore.util import quoting
 from kvstore.util.durations import format_duration
 
 TOKEN_WARNING_SECONDS: Final = 14 * DAY
@@ -34,7 +34,7 @@ def _problem(token: TokenExpiry) -> Problem:
     else:
         title = f"Token {token.name} was used recently, and {when}"
         advice = "Rotate it and give its clients the new secret, or revoke it if it is not needed."
-        command = f"kvstore token rotate {shlex.quote(token.name)}"
+        command = f"kvstore token rotate {quoting.command(token.name)}"
     return warning(
         id="token-expires",
         title=title,

@@ -1,6 +1,5 @@
 """The role that a service gets together with its credential."""
 
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
@@ -12,7 +11,7 @@ from kvstore.client.lowlevel import run
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType, TokenCreateResponse
-from kvstore.util.quoting import escape_text, some_of
+from kvstore.util.quoting import command, escape_text, some_of
 
 
 class Grants(NamedTuple):
@@ -85,7 +84,7 @@ def _reuse_or_clear(client: Client, name: str, permissions: list[Permission]) ->
         raise ToolError("the role root has all permissions; choose another name")
     if name not in client.role_list().roles:
         return False
-    stored, role = client.role_get(name).perm, shlex.quote(name)
+    stored, role = client.role_get(name).perm, command(name)
     if sorted(stored, key=lambda each: each.key) == permissions:
         return True
     if not _corrects(permissions, stored):

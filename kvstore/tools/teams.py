@@ -6,7 +6,6 @@ leaves its permissions and policies as root has adjusted them. Without it, the r
 """
 
 import re
-import shlex
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -19,7 +18,7 @@ from kvstore.tools.errors import ToolError
 from kvstore.types import calls
 from kvstore.types.prefixes import CONSUMERS, GATEWAYS, ROUTES, SERVICES
 from kvstore.types.teams import admin_permission, admin_prefixes, team_prefixes
-from kvstore.util.quoting import escape_bytes, escape_text
+from kvstore.util.quoting import command, escape_bytes, escape_text
 
 QUOTA_BYTES: Final = 10_000_000
 """The default quota of a team's configuration, and of its secrets.
@@ -98,7 +97,7 @@ def check_team(client: Client, team: str, groups: Sequence[Group] = ()) -> bool:
     if any(each not in wanted for each in stored):
         raise ToolError(
             f"the role {role_of(team)} already exists with other permissions; check it with "
-            f"'kvstore role get {role_of(team)}', and delete it or choose another name"
+            f"'kvstore role get {command(role_of(team))}', and delete it or choose another name"
         )
     for role, permissions in roles.items():
         _check_separate(team, role, permissions)
@@ -112,7 +111,7 @@ def _check_separate(team: str, role: str, permissions: Sequence[t.Permission]) -
             if own.startswith(other) or other.startswith(own):
                 raise ToolError(
                     f"teams cannot overlap: team {team} would own {escape_bytes(own)}, but the "
-                    f"role {escape_text(shlex.quote(role))} administers {escape_bytes(other)}; "
+                    f"role {command(role)} administers {escape_bytes(other)}; "
                     "revoke that permission, or choose another name"
                 )
 

@@ -5,14 +5,13 @@ Only an instance knows its program's user and its files' modes, so it applies th
 that would stay readable as secrets, so that a member can warn before a change.
 """
 
-import shlex
 import stat
 from collections.abc import Collection, Iterable, Sequence
 from posixpath import dirname, join
 from typing import Final
 
 from kvstore.types.base import Int64, Record
-from kvstore.util.quoting import some_of
+from kvstore.util.quoting import command, some_of
 
 ACCESS_PATHS_MAX: Final = 32
 FOLDER_FILES_MAX: Final = 1_000
@@ -126,7 +125,7 @@ class FileAccess(Record, forbid_unknown_fields=False):
         for mode in sorted({each.mode for each in paths}):
             with_mode = self._absolute(each.path for each in paths if each.mode == mode)
             commands.append(["chmod", f"{mode:o}", *with_mode])
-        return " && ".join(map(shlex.join, commands))
+        return " && ".join(command(*words) for words in commands)
 
     def _secret_files(
         self, keys: Iterable[str], new_keys: Collection[str], unaffected: Collection[str]

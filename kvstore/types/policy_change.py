@@ -1,6 +1,5 @@
 """Plans a policy change: the policy that results, and the rules that keys lose."""
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -10,6 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
 from kvstore.types.policy_rules import ACCUMULATING_RULES, accumulated_rules
 from kvstore.types.prefixes import GATEWAY
+from kvstore.util import quoting
 from kvstore.util.durations import format_duration
 
 __all__ = [
@@ -224,7 +224,7 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
         advice: How to make the change as a rollout, if not with ``kvstore rollout``.
     """
     prefix = _quoted(policy.prefix)
-    command = f"kvstore rollout PATH --prefix {shlex.quote(prefix[1:-1])}"
+    command = f"kvstore rollout PATH --prefix {quoting.command(policy.prefix)}"
     advice = advice or f"run `{command}` (or add --rollout to put or edit)"
     approval = " and have another user approve it" if policy.require_approval else ""
     return ErrorKind.ROLLOUT_REQUIRED.detailed(

@@ -8,10 +8,12 @@ from typing import Final
 _UNUSUAL: Final = re.compile(r"[^ !#-\[\]-~]")
 _UNUSUAL_UNQUOTED: Final = re.compile(r"[^ -\[\]-~]")
 _UNUSUAL_IN_LINES: Final = re.compile(r"(?!\r\n)[^\t\n -~]")
+_UNUSUAL_IN_LINE: Final = re.compile(r"[^ -~]")
 _CONTROLS: Final = "\a\b\f\r\v"
 """Shown as hex codes, as in the console, because few people know their letter escapes."""
 NAMES_MAX: Final = 10
 """The maximum number of names listed in a message."""
+_PREFIX_BYTES_MAX: Final = 200
 _LETTERS: Final = {
     "\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v",
     "\\": r"\\", '"': r"\"",
@@ -43,6 +45,11 @@ def escape_controls(text: str) -> str:
     return _UNUSUAL_IN_LINES.sub(_escape_unquoted, text)
 
 
+def escape_line(text: str) -> str:
+    """Escape a message for one line, but keep its backslashes, which a ``command`` may need."""
+    return _UNUSUAL_IN_LINE.sub(_escape_unquoted, text)
+
+
 def command(*words: str | bytes) -> str:
     r"""Format a command for a message, so that a shell passes exactly these words to it.
 
@@ -50,6 +57,11 @@ def command(*words: str | bytes) -> str:
     ``$'a\nb\xff'``, which bash and zsh understand. No shell can pass a NUL byte.
     """
     return " ".join(map(_shell_word, words))
+
+
+def prefix_argument(prefix: bytes) -> str:
+    """Quote a prefix for a ``command``, or return a placeholder if it is too long for a message."""
+    return command(prefix) if len(prefix) <= _PREFIX_BYTES_MAX else "PREFIX"
 
 
 def some_of(names: Sequence[str]) -> str:

@@ -1,6 +1,5 @@
 """Warnings about who loses which access when users, roles, tokens or issuers change."""
 
-import shlex
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final
 
@@ -13,7 +12,7 @@ from kvstore.client.neighbors import find_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.auth.ranges import Coverage
 from kvstore.types.teams import admin_prefixes, team_prefixes
-from kvstore.util.quoting import escape_bytes, escape_text, some_of
+from kvstore.util.quoting import command, escape_bytes, some_of
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
 _MISSING: Final = (ErrorKind.USER_NOT_FOUND, ErrorKind.ROLE_NOT_FOUND)
@@ -43,7 +42,7 @@ async def _still_wider(reader: Reader, role: str, new: t.Permission) -> AsyncIte
         return
     for old in await holders.permissions_of(reader, role):
         if old.key == name and await find_neighbors(reader.send, old):
-            arguments = shlex.join([escape_text(role), "--prefix", escape_bytes(name)])
+            arguments = command(role, "--prefix", name)
             yield (
                 f"the role keeps the wider prefix '{escape_bytes(name)}'; "
                 f"to remove it, run `kvstore role revoke-permission {arguments}`"

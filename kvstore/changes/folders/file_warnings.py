@@ -4,7 +4,6 @@
 """
 
 import os
-import shlex
 import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
@@ -17,7 +16,7 @@ from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import ChangeRequest, is_secret_value
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import command, escape_bytes
 
 
 def folder_warnings(
@@ -111,11 +110,10 @@ def whole_file_command(
         folder = path.parents[depth - 1]
         if _is_stored_folder(folder, source.prefix, [*stored, key]):
             verb = "rollout" if is_rollout else "apply"
-            location = escape_bytes(os.fsencode(folder)) + "/"
-            return shlex.join(["kvstore", verb, location, "--prefix", escape_bytes(source.prefix)])
+            location = os.fsencode(folder) + b"/"
+            return command("kvstore", verb, location, "--prefix", source.prefix)
     put = ["kvstore", "put", "--rollout"] if is_rollout else ["kvstore", "put"]
-    file = shlex.quote(escape_bytes(os.fsencode(path)))
-    return f"{shlex.join([*put, escape_bytes(key)])} < {file}"
+    return f"{command(*put, key)} < {command(os.fsencode(path))}"
 
 
 def _is_stored_folder(folder: Path, prefix: bytes, keys: Collection[bytes]) -> bool:

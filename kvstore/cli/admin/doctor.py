@@ -29,6 +29,7 @@ from kvstore.health.models import Problem
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.service_checks import VERDICT_IDS
 from kvstore.util.durations import format_duration
+from kvstore.util.quoting import escape_line
 from kvstore.version import BASELINE_FORMAT, KVSTORE_VERSION
 
 WIDTH_MAX: Final = 100
@@ -96,10 +97,10 @@ def _show_finding(problem: Problem, width: int) -> None:
         max(width - 2, 20), break_long_words=False, break_on_hyphens=False
     )
     print(f"{problem.severity}: {escape_text(problem.title)}")
-    for line in wrapper.wrap(escape_text(problem.advice)):
+    for line in wrapper.wrap(escape_line(problem.advice)):
         print(f"  {line}")
     if problem.command:
-        print(f"  $ {escape_text(problem.command)}")
+        print(f"  $ {escape_line(problem.command)}")
     print(f"  {locate_page(problem.runbook)}\n")
 
 

@@ -22,6 +22,7 @@ from kvstore.types import (
     SignIn,
     TrustedIssuer,
 )
+from kvstore.util.quoting import command
 
 _FORMS: Final = ("simple", "json")
 _UNSETTABLE: Final = ("keys", "keys-ca", "subject-claim", "client-id", "client-secret", "scope")
@@ -191,7 +192,7 @@ def unmap(
     remaining = _others(stored, RoleMapping(subject, _parse_claims(claims)))
     if len(remaining) == len(stored.mappings):
         raise click.ClickException(
-            f"no mapping has exactly these conditions; see 'kvstore issuer get {name}'"
+            f"no mapping has exactly these conditions; see 'kvstore issuer get {command(name)}'"
         )
     new = replace(stored, mappings=remaining)
     if dry_run:

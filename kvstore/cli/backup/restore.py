@@ -5,7 +5,6 @@ import errno
 import os
 import random
 import secrets
-import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -18,6 +17,7 @@ from kvstore.cli.backup.keys import reading_keys, writing_keys
 from kvstore.cli.common.param_types import option_group
 from kvstore.member.config.sources import load
 from kvstore.shared.http.addresses import is_https
+from kvstore.util.quoting import command
 lazy from kvstore.member.backup.restore import Restored, StateFileReader
 lazy from kvstore.member.backup.restore import restore as restore_into
 lazy from kvstore.member.node.storage.archive import former_clusters
@@ -171,7 +171,7 @@ def print_start_command(config: ServerConfig, options: Mapping[str, str | None])
             for name, text in sorted(options.items())
             if text is not None
         ]
-    print(f"start it with: {shlex.join(start)} …", file=sys.stderr)
+    print(f"start it with: {command(*start)} …", file=sys.stderr)
     if not options.get("config_file") and any(map(is_https, config.own_peer_urls)):
         print("add the member's --config-file, or its TLS flags", file=sys.stderr)
     warn_of_other_directory(config, options)

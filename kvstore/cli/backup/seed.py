@@ -3,7 +3,6 @@
 import os
 import random
 import secrets
-import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -40,6 +39,7 @@ from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.shared.runtime.file_checks import check_writable, nearest_existing
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply.new_cluster import check_bump
+from kvstore.util.quoting import command
 from kvstore.util.sizes import format_size
 from wal.disk import OsDisk
 
@@ -252,7 +252,7 @@ def _next_revision(known_revision: int) -> int:
 def print_next_steps(config: ServerConfig) -> None:
     """Print how to complete a seed's cluster."""
     if others := sorted(config.initial_cluster.keys() - {config.name}):
-        url = shlex.quote(config.initial_cluster[config.name][0])
+        url = command(config.initial_cluster[config.name][0])
         print(
             f"on {', '.join(others)}, run: kvstore recover --join={url} --data-dir=DIR "
             "(unless you already have)",

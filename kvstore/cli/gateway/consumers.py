@@ -18,6 +18,7 @@ from kvstore.routes.callers.consumer import read_consumer
 from kvstore.routes.callers.passwords import hash_of_password
 from kvstore.routes.parsing.consumer_editor import new_consumer, with_key
 from kvstore.types.prefixes import CONSUMERS_TEXT
+from kvstore.util.quoting import command
 from kvstore.util.text_encoding import decode_stored
 
 _EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"
@@ -75,7 +76,8 @@ def add(
         revision = _write(store, name, document, 0)
     except ConflictError as error:
         raise click.ClickException(
-            f"consumer {name} already exists; run 'kvstore gateway consumer add-key {name}' to add "
+            f"consumer {name} already exists; "
+            f"run 'kvstore gateway consumer add-key {command(name)}' to add "
             "a key"
         ) from error
     return _print_key(store, name, revision, key, wait=wait)

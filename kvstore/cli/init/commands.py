@@ -1,7 +1,6 @@
 """The ``kvstore init`` command group and its default command, ``cluster``."""
 
 import secrets
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -56,6 +55,7 @@ from kvstore.tools.authority import (
 from kvstore.tools.membership.new_machine import Succession
 from kvstore.tools.membership.replace import current_members
 from kvstore.tools.service_role import Grants, granted_roles
+from kvstore.util import quoting
 from kvstore.util.durations import whole_seconds
 from kvstore.util.quoting import counted
 lazy from kvstore.member.node.root_reset import request_path
@@ -393,7 +393,7 @@ def client(
                     raise
             files.replace(token_path, f"{token}\n".encode())
     print(f"Copy {path.parent} to the client's machine, and set:")
-    print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
+    print(f"  KVSTORE_CONFIG={quoting.command(str(path))}")
 
 
 def _certificate_client(directory: Path, name: str, grants: Grants, days: int | None) -> None:
@@ -544,7 +544,7 @@ def rotate_ca(directory: Path, step: str, days: int | None, *, force: bool) -> N
     for folder in steps.skipped:
         print(f"Skipped {folder}: the cluster has no member of that name. Delete it.")
     print("Copy these files to the members and clients. Neither needs a restart.")
-    command = shlex.join(["kvstore", "init", "rotate-ca", str(directory)])
+    command = quoting.command("kvstore", "init", "rotate-ca", str(directory))
     advice = {
         "trust": f"Restart clients that do not reload {CA_FILE}. Then run:\n  {command} issue",
         "issue": f"Once every client uses its new certificate, run:\n  {command} finish",
@@ -637,8 +637,8 @@ def _admin_client(directory: Path) -> Client:
 
 
 def _config_option(folder: Path) -> str:
-    return shlex.join(["--config-file", str(folder / files.MEMBER_FILE)])
+    return quoting.command("--config-file", str(folder / files.MEMBER_FILE))
 
 
 def _admin_command(directory: Path, command: str) -> str:
-    return f"KVSTORE_CONFIG={shlex.quote(str(directory / files.ADMIN_FILE))} kvstore {command}"
+    return f"KVSTORE_CONFIG={quoting.command(str(directory / files.ADMIN_FILE))} kvstore {command}"

@@ -1,12 +1,12 @@
 """The commands that install a new cluster from the release archive, as in the deployment guide."""
 
 import platform
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
 from kvstore.provisioning.addresses import MemberAddress
 from kvstore.shared.http.addresses import is_loopback
+from kvstore.util.quoting import command
 from kvstore.version import KVSTORE_VERSION
 
 
@@ -34,4 +34,4 @@ def commands(directory: Path, members: Sequence[MemberAddress]) -> list[str]:
         # A start waits for a leader, which the first members cannot elect alone.
         options = [] if member == members[-1] else ["--no-block"]
         starts.append([*ssh, "systemctl", "enable", "--now", *options, "kvstore"])
-    return [shlex.join(command) for command in (*copies, *installations, *starts)]
+    return [command(*words) for words in (*copies, *installations, *starts)]

@@ -14,7 +14,7 @@ from kvstore.cli.common.changing import (
     unmask_option,
 )
 from kvstore.cli.common.diff import is_text
-from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
+from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
@@ -33,6 +33,7 @@ from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.types import BatchRequest, KeyHint
+from kvstore.util.quoting import escape_line
 lazy from kvstore.cli.keys.edit_prefix import PrefixEditing
 lazy from kvstore.cli.rollout.command import roll_out
 lazy from kvstore.cli.rollout.single_key import roll_out_key
@@ -138,7 +139,7 @@ class Editing:
         except KvError as error:
             if not is_correctable(error):
                 raise
-            confirm_retry(escape_text(error.message))
+            confirm_retry(escape_line(error.message))
             return False
         if newer is not None and newer.value == value:
             report(f"{self._name} was already set to this value at revision {newer.revision}")

@@ -1,6 +1,5 @@
 """The dialog that editing a key and editing a prefix share."""
 
-import shlex
 import sys
 from collections.abc import Callable
 from typing import Final
@@ -13,6 +12,7 @@ from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.merge import YOURS, is_marked, merge
 from kvstore.client import attributed
 from kvstore.errors import ErrorKind, KvError
+from kvstore.util.quoting import command
 
 QUICK_SECONDS: Final = 1.0
 """An editor that exits this quickly may have left a window open."""
@@ -90,7 +90,7 @@ def edit_until(is_done: Callable[[Draft], bool], file_name: str, text: bytes) ->
         except BaseException:
             if draft.path.exists() and draft.read() != text:
                 draft.kept = True
-                report(f"your text is kept in {shlex.quote(str(draft.path))}")
+                report(f"your text is kept in {command(str(draft.path))}")
             raise
 
 

@@ -3,16 +3,14 @@
 Callers show them only at a terminal, so that scripts make no more requests than with etcdctl.
 """
 
-import os
-import shlex
-
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.escaping import escape_text
 from kvstore.client import Client, prefix_end
 from kvstore.errors import KvError
 from kvstore.types import calls
+from kvstore.util import quoting
+from kvstore.util.quoting import escape_line
 
 
 def explain_no_match(client: Client, command: str, key: bytes, range_end: bytes) -> None:
@@ -29,8 +27,9 @@ def explain_no_match(client: Client, command: str, key: bytes, range_end: bytes)
 def explain_leading_slash(client: Client, key: bytes) -> None:
     """Point out a leading slash, if the key that was just stored is the only one with it."""
     if key.startswith(b"/") and _first_keys(client, b"/", prefix_end(b"/")) == [key]:
+        with_slash, without = quoting.command(key), quoting.command(key[1:])
         _print_hint(
-            f"the leading slash is part of the key: {_typed(key)} and {_typed(key[1:])} are "
+            f"the leading slash is part of the key: {with_slash} and {without} are "
             "different keys, and no other key begins with a slash"
         )
 
@@ -42,11 +41,10 @@ def likely_command(client: Client, command: str, key: bytes, *, is_prefix: bool)
         reason = "no such key" if candidate == key else "a leading slash is part of a key"
         folder = candidate if is_prefix or candidate.endswith(b"/") else candidate + b"/"
         if not is_prefix and candidate != key and _first_keys(client, candidate, b""):
-            return f"{reason}; try: kvstore {command} {_typed(candidate)}"
+            return f"{reason}; try: kvstore {command} {quoting.command(candidate)}"
         if _first_keys(client, folder, prefix_end(folder)):
-            return (
-                f"{reason}; for the keys under it, try: kvstore {command} --prefix {_typed(folder)}"
-            )
+            option = quoting.command("--prefix", folder)
+            return f"{reason}; for the keys under it, try: kvstore {command} {option}"
     if key.endswith(b"/") and not is_prefix:
         return "no such key; add --prefix for the keys under it"
     return ""
@@ -61,9 +59,5 @@ def _first_keys(client: Client, key: bytes, range_end: bytes) -> list[bytes]:
         return []
 
 
-def _typed(key: bytes) -> str:
-    return shlex.quote(os.fsdecode(key))
-
-
 def _print_hint(hint: str) -> None:
-    click.echo(f"hint: {escape_text(hint)}", err=True)
+    click.echo(f"hint: {escape_line(hint)}", err=True)

@@ -1,6 +1,5 @@
 """``kvstore history``: list the changes of a key or prefix, and restore a key."""
 
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -14,7 +13,7 @@ from kvstore.changes.policies import Policies
 from kvstore.cli.common.changing import make_change
 from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.diff import difference
-from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
+from kvstore.cli.common.escaping import escape_bytes, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
@@ -33,6 +32,7 @@ from kvstore.errors import ErrorKind
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK, calls
+from kvstore.util.quoting import command
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -148,9 +148,9 @@ def _show_key(
         )
     if not versions:
         shown = escape_bytes(name)
-        hint = f"for the keys under it, use: kvstore history --prefix {shlex.quote(shown)}"
+        hint = f"for the keys under it, use: kvstore history --prefix {command(name)}"
         if name.startswith(b"/"):
-            hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
+            hint = likely_command(client, "history", name, is_prefix=False) or hint
         raise click.ClickException(f"no history for the key {shown}; {hint}")
     if author is not None and all(each.user != author for each in versions):
         raise click.ClickException(f"no history for the key {escape_bytes(name)}{by(author)}")

@@ -63,7 +63,7 @@ def separated_format(format_name: str, separator: str) -> str:
 def layers_of(prefixes: Sequence[bytes], optional: Sequence[str]) -> Layers:
     """Combine ``--prefix`` and ``--optional``."""
     try:
-        return Layers(prefixes, list(map(os.fsencode, optional)), "--optional {}")
+        return Layers(prefixes, list(map(os.fsencode, optional)), "--optional {word}")
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--optional") from error
 

@@ -3,7 +3,6 @@
 import math
 import os
 import secrets
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -57,7 +56,7 @@ from kvstore.tools.rollout.kept_files import check_deletions
 from kvstore.tools.rollout.wait import no_instances
 from kvstore.types import calls
 from kvstore.util.prefixes import common_folder
-from kvstore.util.quoting import escape_bytes, escape_text, some_of
+from kvstore.util.quoting import command, escape_bytes, escape_text, some_of
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000
@@ -408,7 +407,7 @@ def _detached(api: RolloutApi, stored: t.Rollout) -> int:
 
 
 def _follow_hint(stored: t.Rollout) -> str:
-    prefix = shlex.quote(escape_bytes(stored.prefix))
+    prefix = command(stored.prefix)
     return f"to wait for its result, run: kvstore rollout resume {prefix}"
 
 

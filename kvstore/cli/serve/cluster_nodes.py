@@ -1,7 +1,6 @@
 """The nodes of a local cluster: their ports, command lines and status."""
 
 import http.client
-import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +12,7 @@ from kvstore.cli.common.import_path import runs_from_checkout
 from kvstore.cli.serve.processes import NodeProcess, port_is_free
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, KvError, KvstoreError
+from kvstore.util.quoting import command
 
 HOST: Final = "127.0.0.1"
 CLIENT_PORTS: Final = (2379, 22379, 32379)
@@ -129,7 +129,7 @@ def start(nodes: Sequence[LocalNode], extra: Sequence[str] = ()) -> list[NodePro
 
 def restart_command(node: LocalNode, nodes: Sequence[LocalNode], extra: Sequence[str]) -> str:
     """Return a shell command that runs one node as ``start`` does."""
-    return shlex.join([*serve_arguments(node, nodes), *extra])
+    return command(*serve_arguments(node, nodes), *extra)
 
 
 def ask(node: LocalNode) -> NodeState:

@@ -49,6 +49,7 @@ from kvstore.types.service_drain import draining, mark_draining
 from kvstore.types.service_health import KEPT, PASSING, registered_status, select_passing
 from kvstore.types.service_instance import MARK, normalized, parse_instance
 from kvstore.types.service_instance import TCP as TCP
+from kvstore.util.quoting import command
 
 log = logging.getLogger("kvstore.client")
 
@@ -451,9 +452,9 @@ class BaseRegistration(BaseEphemeralKey):
                 if is_drained:
                     log.warning(
                         "%s stays drained, because another process still renews it; "
-                        "to end the drain, run 'kvstore service drain --undo %s %s'",
+                        "to end the drain, run 'kvstore service drain --undo %s'",
                         key,
-                        *key.split("/")[1:],
+                        command(*key.split("/")[1:]),
                     )
                 return result.revision
             stored = result.items[0]

@@ -6,7 +6,6 @@ replaces them like any other keys.
 """
 
 import re
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -18,7 +17,7 @@ from kvstore.documents.planning.listing import stored_hints
 from kvstore.documents.properties import dotted_key, loose_name
 from kvstore.errors import ConfigError
 from kvstore.types import Notice, NoticeKind
-from kvstore.util.quoting import escape_bytes, escape_text, noun_with_names, some_of
+from kvstore.util.quoting import command, escape_bytes, escape_text, noun_with_names, some_of
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
@@ -111,7 +110,7 @@ def find_kept(
         if not (policies.is_secret(key) or dotted_key(key) == dotted_key(secret)):
             raise ConfigError(
                 f"{escape_bytes(key)} would replace the secret {escape_bytes(secret)}; if that is "
-                f"intended, first run: kvstore del {shlex.quote(escape_bytes(secret))}"
+                f"intended, first run: kvstore del {command(secret)}"
             )
         kept.discard(secret)
     spellings = {loose_name(key) for key in kept}

@@ -35,6 +35,7 @@ from kvstore.member.node.storage import archive
 from kvstore.member.node.storage.bootstrap import check_no_partial_restore
 from kvstore.member.node.storage.data_dir import has_log
 from kvstore.types import Member
+from kvstore.util.quoting import command
 from wal.errors import REPLACE_HINT, CorruptError, LockedError
 
 log = logging.getLogger("kvstore.server")
@@ -371,7 +372,7 @@ class NodeOpener:
         self._log_once(
             f"waiting for the leader to replace member {member_id:x} ({name}). If "
             "--replace-damaged-member is not set on all members, run 'kvstore member "
-            f"replace {name}' against a running member {AS_ROOT}"
+            f"replace {command(name)}' against a running member {AS_ROOT}"
         )
         return listener
 

@@ -1,16 +1,25 @@
 """Formatters for members and alarms in logs and error messages."""
 
+from collections.abc import Iterable
+
 from kvstore.store.apply.members import MemberList
 from kvstore.store.mvcc.store import Store
 from kvstore.types import AlarmType, MemberId
+from kvstore.util.quoting import command
 from kvstore.util.space_advice import KEPT_HISTORY
 
 AS_ROOT = "(with --user=root if authentication is enabled)"
 """Appended to a suggested command that requires the root user."""
 
 
+def add_command(name: str, peer_urls: Iterable[str]) -> str:
+    """Return the command that adds a member."""
+    return command("kvstore", "member", "add", name, f"--peer-urls={','.join(peer_urls)}")
+
+
 def replacement_advice(name: str) -> str:
     """Return how to replace a member whose data is lost or unusable."""
+    name = command(name)
     return (
         f"run 'kvstore member replace {name}' against a running member {AS_ROOT} or, in a cluster "
         f"from 'kvstore init', 'kvstore init member DIR NAME=HOST --replace {name}'. Then start "

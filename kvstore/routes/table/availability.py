@@ -6,6 +6,7 @@ from typing import Final
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.table.routes import RouteTarget
+from kvstore.util.quoting import command
 from kvstore.util.version_order import version_order
 
 _VERSIONS_MAX: Final = 5
@@ -50,7 +51,8 @@ def _reason(services: KnownServices, target: RouteTarget) -> str:
         )
     if services.is_draining(name):
         return (
-            f"The instances of {name} are draining or have weight 0 (kvstore service list {name}). "
+            f"The instances of {name} are draining or have weight 0 "
+            f"(kvstore service list {command(name)}). "
             "Resume one with 'kvstore service drain --undo', or make its agent's checks pass."
         )
     advice = f"Start an instance and register it under services/{name}/."

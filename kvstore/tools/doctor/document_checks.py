@@ -1,6 +1,5 @@
 """The checks for documents that cannot be read. They see only what their user may read."""
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -10,7 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.health.models import Problem, warning
 from kvstore.types import SYSTEM_PREFIX, PolicyValidateRequest, PutRequest, SearchPlace, calls
 from kvstore.types.readers import FAILING_SECONDS, ConfigReader
-from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
 
 KEYS_MAX: Final = 50_000
 FOLDERS_MAX: Final = 4096
@@ -66,7 +65,7 @@ def check_readers(readers: Sequence[ConfigReader], unix_seconds: float) -> Itera
         advice=f"This affects {some_of(list(documents))}. These services start from an agent's "
         "copy, or not at all. Request the URL from a member to see the error, and correct or "
         "restore the keys.",
-        command=f"kvstore readers {shlex.quote(escape_bytes(failing[0].prefixes[0]))}",
+        command=f"kvstore readers {command(failing[0].prefixes[0])}",
         runbook="docs/runbooks/rollouts.md#kvstoredocumentunreadable",
     )
 

@@ -1,11 +1,10 @@
 """Advice for undoing a command that writes several revisions."""
 
-import shlex
-
 from kvstore.client import Client
 from kvstore.documents.keys import completed_prefix
 from kvstore.errors import KvError
 from kvstore.types import PrefixStateRequest, calls
+from kvstore.util import quoting
 from kvstore.util.quoting import escape_bytes
 
 
@@ -26,13 +25,13 @@ def undo_advice(
             f"this writes several revisions, and cannot read their history ({error.message}); "
             "to undo all of it, restore an earlier export or backup"
         )
-    name = shlex.quote(escape_bytes(prefix))
+    name = quoting.command(prefix)
     keys = f"--prefix {name}" if prefix else "--all"
     # A revert rejects a past without keys.
     command = f"revert {keys} --to {state.revision}" if state.keys else f"del {keys}"
     if names_cluster:
         urls = ",".join(endpoint.url for endpoint in client.transport.endpoints)
-        command += f" --endpoints={shlex.quote(urls)}"
+        command += f" --endpoints={quoting.command(urls)}"
     if is_literal and state.keys and (folder := completed_prefix(prefix)) != prefix:
         return (
             "only an earlier export or backup undoes this whole run; to undo it, and any later "

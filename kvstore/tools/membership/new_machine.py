@@ -11,6 +11,7 @@ from kvstore.errors import ConfigError
 from kvstore.tools.membership.liveness import is_alive, still_alive_message
 from kvstore.tools.membership.replace import Replacement
 from kvstore.types import Member
+from kvstore.util.quoting import command
 
 
 class NewMachine(NamedTuple):
@@ -37,7 +38,7 @@ def check_unclaimed(new: NewMachine, members: Sequence[Member]) -> None:
             raise ConfigError(
                 f"a member with this name or address already exists: {row.name} at "
                 f"{','.join(row.peerURLs)}. Choose another or, if it is lost, pass --replace "
-                f"{row.name}"
+                f"{command(row.name)}"
             )
         if row is new.listed and new.is_replica and not row.isReplica:
             raise ConfigError(

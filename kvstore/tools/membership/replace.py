@@ -6,7 +6,6 @@ new member's start, the member list has no name for it, so its peer URLs identif
 is replaced by a replica.
 """
 
-import shlex
 import time
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -17,6 +16,7 @@ from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.tools.membership.liveness import is_alive, still_alive_message
 from kvstore.types import Member, StatusResponse
+from kvstore.util import quoting
 
 DEFAULT_WAIT_SECONDS: Final = 600.0
 POLL_SECONDS: Final = 0.5
@@ -41,12 +41,12 @@ def start_instructions(name: str, member: Member, members: Sequence[Member]) -> 
         for row in members
         for url in row.peerURLs
     ]
-    urls = ",".join(member.peerURLs)
+    urls = quoting.command(",".join(member.peerURLs))
     command = " \\\n  ".join(
         [
-            f"kvstore serve --name={shlex.quote(name)}",
+            f"kvstore serve --name={quoting.command(name)}",
             "--initial-cluster-state=existing",
-            f"--initial-cluster={','.join(cluster)}",
+            f"--initial-cluster={quoting.command(','.join(cluster))}",
             f"--initial-advertise-peer-urls={urls}",
             f"--listen-peer-urls={urls}",
         ]
@@ -193,8 +193,8 @@ class Replacement:
         return start_instructions(self.name, new, members)
 
     def _resume_command(self, peer_urls: Sequence[str], /) -> str:
-        member = shlex.quote(self.name)
-        urls = ",".join(peer_urls) or "http://HOST:2380"
+        member = quoting.command(self.name)
+        urls = quoting.command(",".join(peer_urls) or "http://HOST:2380")
         flag = " --replica" if self._is_replica else ""
         return f"kvstore member replace {member} --peer-urls={urls}{flag}"
 
@@ -322,8 +322,8 @@ class Addition(Replacement):
     """``kvstore member add --promote``: the same steps, with no member to remove."""
 
     def _resume_command(self, peer_urls: Sequence[str]) -> str:
-        urls = ",".join(peer_urls)
-        return f"kvstore member add {shlex.quote(self.name)} --promote --peer-urls={urls}"
+        urls = quoting.command(",".join(peer_urls))
+        return f"kvstore member add {quoting.command(self.name)} --promote --peer-urls={urls}"
 
     def _note_role(self, member: Member | None) -> None:
         if member is not None and member.isReplica and self._is_known(member):
@@ -337,5 +337,5 @@ class Addition(Replacement):
         raise ToolError(
             f"member {old.ID:x} ({old.name}) already has this name, with the peer URLs "
             f"{','.join(old.peerURLs)}: nothing was changed. If it lost its data, run "
-            f"'kvstore member replace {shlex.quote(self._member)}'"
+            f"'kvstore member replace {quoting.command(self._member)}'"
         )

@@ -31,6 +31,7 @@ from kvstore.documents.variable_names import (
     with_separator,
 )
 from kvstore.tools.programs.feed import Rejected, merged_keys
+from kvstore.util.quoting import command
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
 """Linux limits ``NAME=value`` and its terminator to 128 KiB (MAX_ARG_STRLEN, execve(2))."""
@@ -182,5 +183,5 @@ def _check_name(key: bytes, name: str, allowed: Collection[str]) -> None:
     if is_protected(name) and name not in allowed:
         raise Rejected(
             f"key {quote_key(key)} would set the protected variable {name}; rename the key, or "
-            f"use --env-prefix or --allow {name}"
+            f"use --env-prefix or --allow {command(name)}"
         )

@@ -4,7 +4,6 @@ import contextlib
 import errno
 import functools
 import os
-import shlex
 import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,6 +14,7 @@ from kvstore.tools.programs.feed import DiskFull, Rejected, log
 from kvstore.tools.programs.file_tree import open_tree, set_permissions
 from kvstore.tools.programs.permissions import DiskFile, Permissions, secret_mode
 from kvstore.util.private_keys import contains_private_key
+from kvstore.util.quoting import command
 
 
 @contextlib.contextmanager
@@ -115,7 +115,7 @@ def _restricted(permissions: Permissions) -> Permissions:
 
 
 def _log_restricted(path: Path, mode: int) -> None:
-    name = shlex.quote(str(path))
+    name = command(str(path))
     log(
         f"{path} has a secret, so its mode is now {mode:o}; if the program reads it as another "
         f"user, run: chgrp GROUP {name} && chmod 640 {name}"

@@ -1,6 +1,5 @@
 """Follows a rollout that the leader drives, and runs its check when the leader asks."""
 
-import shlex
 from typing import Final
 
 import kvstore.types as t
@@ -10,7 +9,7 @@ from kvstore.rollouts.api import POLL_SECONDS
 from kvstore.rollouts.machine.check_run import CheckRun
 from kvstore.rollouts.machine.effects import RollBack, StartCheck, StepSkipped
 from kvstore.rollouts.session import Session
-from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import command, counted, escape_text, some_of
 
 APPROVAL_POLL_SECONDS: Final = 1.0
 
@@ -76,7 +75,7 @@ class Follower(Session):
 
 def approval_hint(rollout: t.Rollout) -> str:
     """Say how a rollout gets its approval."""
-    prefix = shlex.quote(escape_bytes(rollout.prefix))
+    prefix = command(rollout.prefix)
     return f"waiting for approval: a different user must run: kvstore rollout approve {prefix}"
 
 

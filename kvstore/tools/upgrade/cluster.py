@@ -10,7 +10,8 @@ from kvstore.client.discovery.gateway_status import Gateway, gateways
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind
 from kvstore.health.models import MemberHealth
-from kvstore.tools.upgrade.findings import Unchecked, shell_word
+from kvstore.tools.upgrade.findings import Unchecked
+from kvstore.util.quoting import command
 from kvstore.util.version_order import version_order
 from kvstore.version import KVSTORE_VERSION
 
@@ -67,7 +68,7 @@ class Cluster:
 
     def write_command(self, verb: str, key: bytes, *arguments: str) -> str:
         """Return a ``put`` or ``edit`` command, with the options that the key's policies need."""
-        words = ["kvstore", verb, shell_word(key), *map(shell_word, arguments)]
+        words = ["kvstore", verb, command(key, *arguments)]
         needs_rollout = self.policies.rollout_policy(key) is not None
         if needs_rollout:
             words.append("--emergency")

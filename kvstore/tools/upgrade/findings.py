@@ -1,10 +1,7 @@
 """The steps of an upgrade, and what a check can find before one of them."""
 
 import enum
-import shlex
 from typing import NamedTuple
-
-from kvstore.util.quoting import escape_bytes
 
 
 class Step(enum.StrEnum):
@@ -56,12 +53,3 @@ class Finding(NamedTuple):
     def id(self) -> str:
         """``KIND:SUBJECT``, or only the kind."""
         return f"{self.kind}:{self.result.subject}" if self.result.subject else self.kind
-
-
-def shell_word(name: bytes | str) -> str:
-    """Quote a key or a name for a shell, on one printable line."""
-    data = name.encode() if isinstance(name, str) else name
-    text = data.decode(errors="replace")
-    if text.isprintable() and text.encode() == data:
-        return shlex.quote(text)
-    return "$'" + escape_bytes(data).replace("'", "\\'") + "'"

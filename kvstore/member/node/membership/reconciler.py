@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from kvstore.errors import RemovedError
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.formatting import named
+from kvstore.member.node.formatting import add_command, named
 from kvstore.member.node.membership.changes import MembershipChanges, configuration_of
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.membership.peer_set import PeerSet
@@ -107,8 +107,7 @@ class MembershipReconciler:
         error = RemovedError(
             f"member {identity.member_id:x} ({config.name}) was removed from cluster "
             f"{identity.cluster_id:x} ({source}). To add it again, move its data directory aside, "
-            f"run 'kvstore member add {config.name} "
-            f"--peer-urls={','.join(config.initial_advertise_peer_urls)}' "
+            f"run '{add_command(config.name, config.initial_advertise_peer_urls)}' "
             "(with --user=root if authentication is enabled), and start it with "
             "--initial-cluster-state=existing"
         )

@@ -15,7 +15,7 @@ import msgspec
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
-from kvstore.member.node.formatting import AS_ROOT, replacement_advice
+from kvstore.member.node.formatting import AS_ROOT, add_command, replacement_advice
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity
 from kvstore.shared.http.addresses import host_and_port, socket_path
 from kvstore.shared.http.tls.hostnames import is_for_host
@@ -152,8 +152,8 @@ def find_own(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
         advertised = ",".join(sorted(config.initial_advertise_peer_urls))
         raise NotListedError(
             f"--initial-cluster-state is existing, but no member of cluster {clusters[0]:x} has "
-            f"the peer URLs {advertised}; add it first with 'kvstore member add "
-            f"{config.name} --peer-urls={advertised}' {AS_ROOT}"
+            f"the peer URLs {advertised}; add it first with "
+            f"'{add_command(config.name, sorted(config.initial_advertise_peer_urls))}' {AS_ROOT}"
         )
     member = own[0]
     if any(member.ID in view.started for view in views):
@@ -266,9 +266,8 @@ async def check_not_known(
             _check_urls_unclaimed(config, view)
             raise ConfigError(
                 f"member {own_id:x} ({config.name}) was removed from its cluster; to add it "
-                f"again, run 'kvstore member add {config.name} "
-                f"--peer-urls={','.join(config.initial_advertise_peer_urls)}' {AS_ROOT}, then "
-                "start it with --initial-cluster-state=existing"
+                f"again, run '{add_command(config.name, config.initial_advertise_peer_urls)}' "
+                f"{AS_ROOT}, then start it with --initial-cluster-state=existing"
             )
         if own_id in view.started:
             raise _lost_member_error(config, own_id, config.name)
@@ -277,9 +276,9 @@ async def check_not_known(
             raise ConfigError(
                 f"--initial-cluster lists a member of the running cluster {view.cluster_id:x}, "
                 "which has other initial members or another token; starting would create a second "
-                f"cluster. To join it, run 'kvstore member add {config.name} "
-                f"--peer-urls={','.join(config.initial_advertise_peer_urls)}' {AS_ROOT} and start "
-                "with --initial-cluster-state=existing"
+                "cluster. To join it, run "
+                f"'{add_command(config.name, config.initial_advertise_peer_urls)}' {AS_ROOT} and "
+                "start with --initial-cluster-state=existing"
             )
 
 

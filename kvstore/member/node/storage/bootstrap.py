@@ -27,6 +27,7 @@ from kvstore.member.node.storage.rebuild import Start, choose_start
 from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.store.apply import SnapshotLoader, StateMachine
 from kvstore.types import MemberId
+from kvstore.util.quoting import command
 from kvstore.util.time_slicing import finish
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
 from wal.encryption import Keyring
@@ -294,7 +295,7 @@ def _adopt_restore(
             "'kvstore member update %x --peer-urls=%s' %s",
             ",".join(bootstrap_info.peer_urls),
             recovered.metadata.member_id,
-            ",".join(config.initial_advertise_peer_urls),
+            command(",".join(config.initial_advertise_peer_urls)),
             AS_ROOT,
         )
 

@@ -5,7 +5,6 @@ The check runs before any write, so a foreign directory is never modified.
 
 import os
 import random
-import shlex
 from contextlib import closing
 from typing import Final
 
@@ -17,6 +16,7 @@ from kvstore.member.node.storage.bootstrap import (
     new_incarnation,
     new_log,
 )
+from kvstore.util.quoting import command
 from wal.errors import ForeignError, disk_error
 from wal.etcd_files import HEAD_BYTES, is_etcd_database, is_etcd_segment, is_etcd_snapshot
 from wal.format import Metadata
@@ -33,7 +33,7 @@ _V2: Final = "first convert this etcd v2 store to v3 with 'etcdctl migrate' from
 def how_to_import(database: str) -> str:
     """Return instructions for importing an etcd database."""
     return (
-        f"stop that etcd and run 'kvstore import {shlex.quote(database)} --data-dir=DIR', or "
+        f"stop that etcd and run 'kvstore import {command(database)} --data-dir=DIR', or "
         "copy it to a running kvstore with 'kvstore import --from=URL'"
     )
 

@@ -1,12 +1,11 @@
 """The error for a write that exceeds the quota of a prefix, and the warning about a low quota."""
 
-import shlex
-
 from kvstore.errors import ErrorKind, KvError
 from kvstore.schemas.checker import key_text
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import PolicyTable, keeps_history
 from kvstore.types import Policy
+from kvstore.util.quoting import prefix_argument
 from kvstore.util.space_advice import KEPT_HISTORY, shorten_history
 
 
@@ -22,7 +21,9 @@ class PrefixQuotaError(KvError):
 
 def quota_exceeded(policies: PolicyTable, full: Policy, key: bytes, cost: int) -> KvError:
     """Build the error for a write of ``cost`` bytes to a key, with the advice that fits."""
-    advice = f"raise the quota with 'kvstore policy update {_argument(full)} --quota SIZE'"
+    advice = (
+        f"raise the quota with 'kvstore policy update {prefix_argument(full.prefix)} --quota SIZE'"
+    )
     keeping = [
         policy
         for policy in policies.overlapping(full.prefix or b"\0", prefix_end(full.prefix))
@@ -36,7 +37,7 @@ def quota_exceeded(policies: PolicyTable, full: Policy, key: bytes, cost: int) -
     elif len(keeping) == 1 and key.startswith(keeping[0].prefix):
         advice += (
             ", or free space. Deleted and replaced values count for as long as their history is "
-            f"kept: delete unneeded keys, and {shorten_history(_argument(keeping[0]))}"
+            f"kept: delete unneeded keys, and {shorten_history(prefix_argument(keeping[0].prefix))}"
         )
     else:
         # The caller may have no access to the nested prefixes, so do not name them.
@@ -55,7 +56,3 @@ def low_quota_warning(policy: Policy, used_bytes: int) -> str:
         f'"{key_text(policy.prefix)}" already uses {used_bytes:,} bytes, including its history, so '
         f"a quota of {policy.quota_bytes:,} bytes rejects every put; raise it, or free space."
     )
-
-
-def _argument(policy: Policy) -> str:
-    return shlex.quote(key_text(policy.prefix))

@@ -4,7 +4,6 @@ Leases need no check here. The state machine rejects the rule while one of its k
 (``kvstore/store/apply/policies.py``), and no write can attach one afterward.
 """
 
-import shlex
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
@@ -18,7 +17,7 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body
 from kvstore.store.mvcc.keyrange import prefix_end, upper_bound
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import prefix_argument
 
 _SYSTEM_END: Final = prefix_end(t.SYSTEM_PREFIX)
 
@@ -76,12 +75,12 @@ def _deletion_error(policy: t.Policy, start: bytes) -> KvError:
     folder = start if start.startswith(policy.prefix) and start.endswith(b"/") else policy.prefix
     needs_instances = bool(policy.min_bake_seconds) or not policy.require_approval
     steps = "" if needs_instances else " --steps none"
-    command = f"kvstore edit --prefix {shlex.quote(escape_bytes(folder[:200]))} --rollout{steps}"
+    command = f"kvstore edit --prefix {prefix_argument(folder)} --rollout{steps}"
     error = t.rollout_required(policy, f"remove them in `{command}`")
     if policy.delegated:
         error.hint = (
             "if their service is retired, first lift the rule: kvstore policy set "
-            f"{shlex.quote(escape_bytes(policy.prefix[:200]))} "
+            f"{prefix_argument(policy.prefix)} "
             "--no-require-rollout --no-require-approval --min-bake 0"
         )
     elif needs_instances:

@@ -1,7 +1,6 @@
 """The conversion of a view to the files of ``--file`` or ``--dir``."""
 
 import os
-import shlex
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
@@ -17,7 +16,7 @@ from kvstore.tools.programs.delivery.version import File, Files, KeyedFiles, Ori
 from kvstore.tools.programs.document import document_of
 from kvstore.tools.programs.feed import Rejected, log, merged_keys
 from kvstore.types import FOLDER_FILES_MAX
-from kvstore.util.quoting import some_of
+from kvstore.util.quoting import command, some_of
 
 FILES_MAX: Final = FOLDER_FILES_MAX
 USE_DIR: Final = (
@@ -136,8 +135,8 @@ class KeyFiles:
 
 
 def _no_keys(path: Path, prefixes: Sequence[bytes], *, exists: bool) -> Rejected:
-    source = shlex.quote(str(path)) if exists else "PATH"
-    prefix = shlex.quote(os.fsdecode(prefixes[-1]))
+    source = command(str(path)) if exists else "PATH"
+    prefix = command(prefixes[-1])
     return Rejected(
         f"there are no keys to write to {path}; check --prefix, or store the configuration "
         f"first with: kvstore apply {source} --prefix {prefix}"

@@ -1,7 +1,6 @@
 """The review of ``upgrade status``, with given checks and health reports."""
 
 import json
-import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,7 +12,7 @@ from kvstore.health.cluster_checks import OLDEST_VERSIONS
 from kvstore.health.models import MemberHealth
 from kvstore.testing import MemoryServer
 from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
-from kvstore.tools.upgrade.findings import Affected, Finding, Result, Step, Unchecked, shell_word
+from kvstore.tools.upgrade.findings import Affected, Finding, Result, Step, Unchecked
 from kvstore.tools.upgrade.review import CHECKS, review
 from kvstore.types import SKIPPED_FORBIDDEN, Policy
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
@@ -107,10 +106,3 @@ def test_fix_has_the_options_that_policies_require(db: Store) -> None:
     assert cluster.write_command("put", b"staged/a/", "") == (
         "kvstore put staged/a/ '' --emergency -m 'Prepare the upgrade'"
     )
-
-
-@pytest.mark.parametrize("key", [b"a/b", b"it's $HOME", b"\x1b[2J\n'\\", b"\xffa", "é".encode()])
-def test_any_key_is_one_printable_shell_word(key: bytes) -> None:
-    word = shell_word(key)
-    assert word.isprintable()
-    assert subprocess.check_output(["bash", "-c", f"printf %s {word}"]) == key
