@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import kvstore.types as t
 from kvstore.client.base import prefix_end
 from kvstore.documents.keys import completed_prefix
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 
 if TYPE_CHECKING:
@@ -36,8 +36,7 @@ async def check_neighbors(
         listed = ", ".join(map(_quoted, neighbors[:NAMED_MAX]))
         if len(neighbors) > NAMED_MAX:
             listed += " and others"
-        raise KvError(
-            Code.FAILED_PRECONDITION,
+        raise ErrorKind.COVERS_NEIGHBOR.detailed(
             f"prefix {_quoted(keys.key)} has no trailing slash, so it also covers {listed}: "
             f"use the prefix {_quoted(completed_prefix(keys.key))}, or {force} if that is intended",
         )

@@ -76,7 +76,7 @@ def error_from_response(status: int, response: bytes, *, safe: bool) -> KvError:
     """Build the error for a non-200 response, with ``retryable`` set if a retry is allowed."""
     code = _CODES_BY_STATUS.get(status, Code.UNKNOWN)
     message = response[:200].decode(errors="replace").strip() or f"HTTP status {status}"
-    hint = ""
+    hint = kind = ""
     is_by_proxy = status in _GATEWAY_ERRORS
     with contextlib.suppress(msgspec.DecodeError, ValueError, TypeError, AttributeError):
         content = msgspec.json.decode(response)
@@ -89,12 +89,13 @@ def error_from_response(status: int, response: bytes, *, safe: bool) -> KvError:
         )
         code = Code(int(content.get("code", code)))
         is_by_proxy = is_by_proxy and "code" not in content
+        kind = str(content.get("kind", ""))
         hint = " ".join(str(each["message"]) for each in content.get("details", ()))
         if is_problem:
             # The gateway reports its own errors as RFC 9457 problems, which members never do.
             hint = str(content.get("detail", "")) if is_by_proxy else _GATEWAY_HINT
     error = error_for(code, message, safe=safe)
-    error.hint = hint
+    error.hint, error.kind = hint, kind or error.kind
     error.retryable = error.retryable or (safe and is_by_proxy)
     return error
 

@@ -68,8 +68,9 @@ _ERROR: Final = response_object(
         "message": STRING,
         "code": {"type": "integer", "description": "gRPC code.", "minimum": 1, "maximum": 16},
         "details": _DETAILS,
+        "kind": STRING | {"description": "As in `RestError`. etcd's errors never have it."},
     },
-    optional=["details"],
+    optional=["details", "kind"],
     description="`error` and `message` are the same; etcd's versions differ in which they send.",
 )
 _STREAM_ERROR_FIELDS: Final[Json] = {

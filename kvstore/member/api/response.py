@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from kvstore.errors import Code, KvError
-from kvstore.member.api.error_map import error_body, error_status, header_text
+from kvstore.member.api.error_map import error_fields, error_status, header_text
 from kvstore.member.rpc.context import CallContext
 
 CORS: Final = (
@@ -100,5 +100,8 @@ def error_response(error: KvError) -> HttpResponse:
         status, head = error.status, V3_HEAD + error.head
     if status == 401:
         head += f"WWW-Authenticate: {header_text(error.message)}\r\n".encode()
-    body = error_body(error.code, error.message, error.hint)
-    return HttpResponse(body, None, status, head, error.code)
+    fields = error_fields(error.code, error.message, error.hint)
+    if error.kind != KvError(error.code, error.message).kind:
+        # The client cannot derive this kind, as it does for etcd's errors, which stay literal.
+        fields["kind"] = error.kind
+    return HttpResponse(msgspec.json.encode(fields), None, status, head, error.code)

@@ -13,7 +13,7 @@ from unittest import mock
 import kvstore
 from kvstore import types as t
 from kvstore.client import Client, Store
-from kvstore.errors import KvstoreError
+from kvstore.errors import KvError, KvstoreError
 from kvstore.member.api.json.encode import encode
 from kvstore.member.api.limits import ApiLimits
 from kvstore.member.node.replication.latency_trace import EntryTimes
@@ -26,7 +26,15 @@ Run = Callable[..., tuple[int, bytes, str]]
 
 
 class RejectedError(Exception):
-    """An action failed. The message is what its user sees."""
+    """An action failed. The message is what its user sees.
+
+    Attributes:
+        kind: The error's kind. It is None for a command, and for an error without a response.
+    """
+
+    def __init__(self, message: str, kind: str | None = None) -> None:
+        super().__init__(message)
+        self.kind = kind
 
 
 class Site:
@@ -62,7 +70,9 @@ class Site:
             content = response.read()
         assert response.status < 500, content
         if response.status >= 400:
-            raise RejectedError(f"{response.status}: {json.loads(content)['message']}")
+            error = json.loads(content)
+            kind = None if target.startswith("/v3/") else error["kind"]
+            raise RejectedError(f"{response.status}: {error['message']}", kind)
         return json.loads(content) if "json" in response.getheader("Content-Type", "") else content
 
     def console(self, method: str, target: str, body: object = b"", **headers: str) -> Any:
@@ -85,6 +95,8 @@ class Site:
         """Call a function with the Python client, and return its result."""
         try:
             return action(self.db)
+        except KvError as error:
+            raise RejectedError(str(error), error.kind) from error
         except (KvstoreError, ValueError) as error:
             raise RejectedError(str(error)) from error
 

@@ -13,11 +13,15 @@ WAYS = ("rest", "cli", "python", "console")
 
 @dataclass(frozen=True)
 class Rejected:
-    """An action that fails with an error that matches ``error``, and changes nothing."""
+    """An action that fails with an error that matches ``error``, and changes nothing.
+
+    ``kind`` is the error's kind in every way that reports one.
+    """
 
     name: str
     argument: Any
     error: str
+    kind: str = field(kw_only=True, default="")
 
 
 @dataclass(frozen=True)
@@ -76,8 +80,10 @@ class Row:
             rule.prepare(site)
         before, act = site.contents(), rule.ways[self.way]
         if isinstance(outcome, Rejected):
-            with pytest.raises(RejectedError, match=outcome.error):
+            with pytest.raises(RejectedError, match=outcome.error) as raised:
                 act(site, outcome.argument)
+            if outcome.kind and raised.value.kind is not None:
+                assert raised.value.kind == outcome.kind
             assert site.contents() == before
             return
         result = act(site, outcome.argument)

@@ -69,9 +69,19 @@ EMPTY_PREFIX = Rule(
     given=KEYS,
     ways=WAYS,
     outcomes=[
-        Rejected("unset variable", ("", ""), "the prefix is empty.*if you mean all keys"),
-        Rejected("forced", ("", "force"), "the prefix is empty"),
-        Rejected("all keys and a prefix", ("config/", "all"), "omit either|requires the deletion"),
+        Rejected(
+            "unset variable",
+            ("", ""),
+            "the prefix is empty.*if you mean all keys",
+            kind="invalid_prefix",
+        ),
+        Rejected("forced", ("", "force"), "the prefix is empty", kind="invalid_prefix"),
+        Rejected(
+            "all keys and a prefix",
+            ("config/", "all"),
+            "omit either|requires the deletion",
+            kind="invalid_prefix",
+        ),
         Done("all keys", ("", "all"), deleted(*KEYS)),
         Done("folder", ("config/shop/", ""), deleted(*SHOP)),
     ],
@@ -87,6 +97,7 @@ MISSING_SLASH = Rule(
             ("config/shop", ""),
             "also covers 'config/shop-admin/', 'config/shopping': "
             "use the prefix 'config/shop/', or .*force",
+            kind="covers_neighbor",
         ),
         Done("forced", ("config/shop", "force"), deleted(*SHOP, *NEIGHBORS)),
         Done("folder without neighbors", ("config", ""), deleted(*SHOP, *NEIGHBORS)),

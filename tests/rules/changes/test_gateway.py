@@ -95,18 +95,41 @@ INVALID = Rule(
     prepare=lambda site: site.client.put(b"gateway/routes/bare", b"service: old"),
     ways=WRITES,
     outcomes=[
-        Rejected("typo", (ADMIN_KEY, OPEN + "allow: {group: [a]}", False), 'unknown field "group"'),
-        Rejected("consumer", (ADA_KEY, "kees: []", False), 'unknown field "kees"'),
-        Rejected("no check", (SSO_KEY, SSO, False), "path: required"),
-        Rejected("no condition", (NEW_KEY, "service: cart", False), "needs host, path or by_name"),
+        Rejected(
+            "typo",
+            (ADMIN_KEY, OPEN + "allow: {group: [a]}", False),
+            'unknown field "group"',
+            kind="invalid_gateway_document",
+        ),
+        Rejected(
+            "consumer",
+            (ADA_KEY, "kees: []", False),
+            'unknown field "kees"',
+            kind="invalid_gateway_document",
+        ),
+        Rejected(
+            "no check", (SSO_KEY, SSO, False), "path: required", kind="invalid_gateway_document"
+        ),
+        Rejected(
+            "no condition",
+            (NEW_KEY, "service: cart", False),
+            "needs host, path or by_name",
+            kind="invalid_gateway_document",
+        ),
         written("every path", NEW_KEY, "service: cart\npath: /*"),
         written("stored without a condition", "gateway/routes/bare", "service: older"),
         Rejected(
             "identity header",
             (NEW_KEY, "{service: a, host: a, headers: {x-consumer-claim-a: b}}", False),
             "any client can send x-consumer-claim-a",
+            kind="invalid_gateway_document",
         ),
-        Rejected("no login", (NEW_KEY, EXPORT, False), r"add 'allow: \{groups: \[admins\]\}'"),
+        Rejected(
+            "no login",
+            (NEW_KEY, EXPORT, False),
+            r"add 'allow: \{groups: \[admins\]\}'",
+            kind="invalid_gateway_document",
+        ),
         written("own login", NEW_KEY, EXPORT + "allow: {groups: [admins]}"),
     ],
 )
@@ -115,13 +138,14 @@ WRITTEN = Rule(
     given={**GIVEN, "gateway/routes/site": "service: web\nhost: b.test"},
     ways=WRITES,
     outcomes=[
-        Rejected("allow omitted", (ADMIN_KEY, OPEN, False), EXPOSES),
+        Rejected("allow omitted", (ADMIN_KEY, OPEN, False), EXPOSES, kind="unintended_access"),
         written("forced", ADMIN_KEY, OPEN, force=True),
         written("another group", ADMIN_KEY, ADMIN.replace("admins", "admins, staff")),
         Rejected(
             "whole route closed",
             (NEW_KEY, "{service: web, by_name: true, allow: {groups: [a]}}", False),
             "closes all of route site.*allow: anyone",
+            kind="unintended_access",
         ),
         written("open calls", NEW_KEY, "{service: web, by_name: true, allow: anyone}"),
     ],
@@ -138,7 +162,12 @@ AUDIENCES = Rule(
     ways=WRITES,
     outcomes=[
         written("only settings", NEW_KEY, CHECKOUT + "timeouts: {response: 10s}"),
-        Rejected("under an exception", (NEW_KEY, UPLOAD, False), "add 'allow: anyone'"),
+        Rejected(
+            "under an exception",
+            (NEW_KEY, UPLOAD, False),
+            "add 'allow: anyone'",
+            kind="unintended_access",
+        ),
         written("own allow", NEW_KEY, UPLOAD + "allow: anyone"),
     ],
 )
@@ -153,10 +182,15 @@ DELETED = Rule(
     },
     ways=DELETIONS,
     outcomes=[
-        Rejected("last rule", (ADMIN_KEY, False), EXPOSES),
+        Rejected("last rule", (ADMIN_KEY, False), EXPOSES, kind="unintended_access"),
         Done("forced", (ADMIN_KEY, True), {ADMIN_KEY: None}),
         Done("service without instances", (NEW_KEY, False), {NEW_KEY: None}),
-        Rejected("token gains a group", (ADA_KEY, False), "gains group staff from issuer id"),
+        Rejected(
+            "token gains a group",
+            (ADA_KEY, False),
+            "gains group staff from issuer id",
+            kind="unintended_access",
+        ),
         Done("token gains none", ("gateway/consumers/bob", False), {"gateway/consumers/bob": None}),
     ],
 )
@@ -167,8 +201,15 @@ CLAIMS = Rule(
     prepare=lambda site: site.client.put(ADMIN_KEY.encode(), (STICKY % "a.test").encode()),
     ways={way: WRITES[way] for way in ("rest", "cli: gateway apply", "python", "console")},
     outcomes=[
-        Rejected("limit", (NEW_KEY, LIMITED % "X-Consumer-Claim-Org", False), "client's own"),
-        Rejected("sticky", (NEW_KEY, STICKY % "b.test", False), "client's own"),
+        Rejected(
+            "limit",
+            (NEW_KEY, LIMITED % "X-Consumer-Claim-Org", False),
+            "client's own",
+            kind="unintended_access",
+        ),
+        Rejected(
+            "sticky", (NEW_KEY, STICKY % "b.test", False), "client's own", kind="unintended_access"
+        ),
         written("forced", NEW_KEY, STICKY % "b.test", force=True),
         written("another header", NEW_KEY, LIMITED % "X-Claim-Org"),
         written("already stored", ADMIN_KEY, STICKY % "b.test"),
@@ -180,8 +221,18 @@ PASSED = Rule(
     given={SSO_KEY: PASSING % "", ADMIN_KEY: ADMIN + "sticky: 'header:X-Session'"},
     ways=CLAIMS.ways,
     outcomes=[
-        Rejected("sticky", (ADMIN_KEY, ADMIN + "sticky: 'header:X-Org'", False), "own x-org"),
-        Rejected("newly passed", (SSO_KEY, PASSING % ", X-Session", False), "own x-session"),
+        Rejected(
+            "sticky",
+            (ADMIN_KEY, ADMIN + "sticky: 'header:X-Org'", False),
+            "own x-org",
+            kind="unintended_access",
+        ),
+        Rejected(
+            "newly passed",
+            (SSO_KEY, PASSING % ", X-Session", False),
+            "own x-session",
+            kind="unintended_access",
+        ),
         written("forced", ADMIN_KEY, ADMIN + "sticky: 'header:X-Org'", force=True),
         written("not read", SSO_KEY, PASSING % ", X-Team"),
         written("service without a login", NEW_KEY, LIMITED % "X-Org"),
@@ -195,8 +246,15 @@ SAME_ISSUER = Rule(
     prepare=lambda site: site.client.put(COPY_KEY.encode(), OTHER.encode()),
     ways=CLAIMS.ways,
     outcomes=[
-        Rejected("new", (SSO_KEY, ISSUER, False), "same 'issuer'.*use only id"),
-        Rejected("edited", (COPY_KEY, ISSUER, False), "same 'issuer'.*use only copy"),
+        Rejected(
+            "new", (SSO_KEY, ISSUER, False), "same 'issuer'.*use only id", kind="unintended_access"
+        ),
+        Rejected(
+            "edited",
+            (COPY_KEY, ISSUER, False),
+            "same 'issuer'.*use only copy",
+            kind="unintended_access",
+        ),
         written("forced", SSO_KEY, ISSUER, force=True),
         written("another issuer", SSO_KEY, ISSUER.replace("id.test", "new.test")),
         written("already stored", COPY_KEY, OTHER + "leeway: 5s"),

@@ -60,7 +60,7 @@ PARENT = Rule(
         "console": lambda site, it: import_keys(site, *it),
     },
     outcomes=[
-        Rejected("parent", ("svc/", False), f"{EMPTIES}.*[Ff]orce"),
+        Rejected("parent", ("svc/", False), f"{EMPTIES}.*[Ff]orce", kind="empties_layer"),
         Done("the layer itself", ("svc/b/", False), {"svc/b/host": "db", "svc/b/port": None}),
         Done(
             "forced",

@@ -67,10 +67,30 @@ UPLOAD = Rule(
         Done("zero", with_pin("0"), NEW_HOST | {PIN: "0"}),
         Done("quoted null", with_pin('"null"'), NEW_HOST | {PIN: "null"}),
         Done("object", with_pin("{a: b}"), NEW_HOST | {PIN: None, f"{PIN}/a": "b"}),
-        Rejected("value for its parent", ("db: off",), f"shop/db would replace.*kvstore del {PIN}"),
-        Rejected("another spelling", RESPELLED, "kvstore policy set shop/db.pin --secret"),
-        Rejected("another spelling, forced", (*RESPELLED, "force"), "would unmask a secret"),
-        Rejected("variable", ("DB_PIN=hunter3", "env"), f"DB_PIN is another spelling of.*{PIN}"),
+        Rejected(
+            "value for its parent",
+            ("db: off",),
+            f"shop/db would replace.*kvstore del {PIN}",
+            kind="invalid_source",
+        ),
+        Rejected(
+            "another spelling",
+            RESPELLED,
+            "kvstore policy set shop/db.pin --secret",
+            kind="unmasks_secret",
+        ),
+        Rejected(
+            "another spelling, forced",
+            (*RESPELLED, "force"),
+            "would unmask a secret",
+            kind="unmasks_secret",
+        ),
+        Rejected(
+            "variable",
+            ("DB_PIN=hunter3", "env"),
+            f"DB_PIN is another spelling of.*{PIN}",
+            kind="unmasks_secret",
+        ),
         Done(
             "another spelling, unmasked",
             (*RESPELLED, "unmask"),
@@ -115,7 +135,9 @@ PATCH = Rule(
         Done("null in another spelling", {"db.pin": None}, {PIN: None}),
         Done("null for its parent", {"db": None}, dict.fromkeys(SHOP)),
         *(Done(f"<{it}>", {"db": {"pin": it}}, {}, lists_pin) for it in EMPTY_VALUES),
-        Rejected("value for its parent", {"db": "off"}, "would replace the secret"),
+        Rejected(
+            "value for its parent", {"db": "off"}, "would replace the secret", kind="invalid_source"
+        ),
     ],
 )
 

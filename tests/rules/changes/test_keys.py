@@ -57,7 +57,12 @@ BROKEN_READER = Rule(
     },
     absent=dict.fromkeys(("rest", "python"), "a put of a key without a type is literal"),
     outcomes=[
-        Rejected("value and folder", ("shop/greeting/en", ""), "would break a reader.*[Ff]orce"),
+        Rejected(
+            "value and folder",
+            ("shop/greeting/en", ""),
+            "would break a reader.*[Ff]orce",
+            kind="breaks_reader",
+        ),
         Done("forced", ("shop/greeting/en", "--force"), {"shop/greeting/en": "hey"}),
         Done("new property", ("shop/farewell", ""), {"shop/farewell": "hey"}),
     ],

@@ -49,7 +49,7 @@ NULL_SECTION = Rule(
         ),
     },
     outcomes=[
-        Rejected("last line commented out", (COMMENTED, ""), HIDES),
+        Rejected("last line commented out", (COMMENTED, ""), HIDES, kind="breaks_reader"),
         Done("heading removed", ("port: 81", ""), {"prod/db/pool": None}, reads_db(BASE["db"])),
         Done("forced", (COMMENTED, "force"), NULL_DB, reads_db(None)),
         Done(

@@ -77,12 +77,32 @@ OWN_VALUES = Rule(
     outcomes=[
         Done("folders", (STAGING, PRODUCTION), PROMOTED),
         Done("without slashes", (STAGING[:-1], PRODUCTION[:-1]), PROMOTED),
-        Rejected("mistyped source", ("config/shop-stage/", PRODUCTION), "no keys to promote"),
-        Rejected("mistyped target", (STAGING, "config/shpo/"), "no value for DB_HOST, db/pass"),
-        Rejected("overlap", ("config/", PRODUCTION), "must not overlap"),
-        Rejected("empty target", (STAGING, ""), "needs two folders"),
-        Rejected("secrets", ("secrets/shop-staging/", "secrets/shop/"), "never promoted"),
-        Rejected("local", ("config/shop-staging-local/", PRODUCTION), "never promoted"),
+        Rejected(
+            "mistyped source",
+            ("config/shop-stage/", PRODUCTION),
+            "no keys to promote",
+            kind="source_not_found",
+        ),
+        Rejected(
+            "mistyped target",
+            (STAGING, "config/shpo/"),
+            "no value for DB_HOST, db/pass",
+            kind="missing_values",
+        ),
+        Rejected("overlap", ("config/", PRODUCTION), "must not overlap", kind="invalid_prefix"),
+        Rejected("empty target", (STAGING, ""), "needs two folders", kind="invalid_prefix"),
+        Rejected(
+            "secrets",
+            ("secrets/shop-staging/", "secrets/shop/"),
+            "never promoted",
+            kind="invalid_prefix",
+        ),
+        Rejected(
+            "local",
+            ("config/shop-staging-local/", PRODUCTION),
+            "never promoted",
+            kind="invalid_prefix",
+        ),
     ],
 )
 
@@ -98,7 +118,12 @@ def missing(name, stored, secret=b""):
         prepare=prepare,
         ways=WAYS,
         outcomes=[
-            Rejected("stops", (STAGING, PRODUCTION), "no value for db/key.*--allow-missing"),
+            Rejected(
+                "stops",
+                (STAGING, PRODUCTION),
+                "no value for db/key.*--allow-missing",
+                kind="missing_values",
+            ),
             Done("allowed", (STAGING, PRODUCTION, "db/key"), {"config/shop/rps": "200"}),
         ],
     )

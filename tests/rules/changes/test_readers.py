@@ -68,7 +68,7 @@ BREAKING = Rule(
         "console": lambda site, it: put_from_console(site, str(it[0]), it[1]),
     },
     outcomes=[
-        Rejected("unreadable", ("many", False), NAMED),
+        Rejected("unreadable", ("many", False), NAMED, kind="breaks_reader"),
         Done("readable", (82, False), {"shop/port": "82"}),
         Done("forced", ("many", True), {"shop/port": "many"}),
     ],
@@ -93,7 +93,10 @@ REVERTING = Rule(
         "cli: history": lambda site, to: site.cli(f"history shop/port --restore {to}"),
         "python": lambda site, to: site.python(lambda db: db.revert("shop/", to)),
     },
-    outcomes=[Rejected("unreadable", 4, NAMED), Done("readable", 3, {"shop/port": "81"})],
+    outcomes=[
+        Rejected("unreadable", 4, NAMED, kind="breaks_reader"),
+        Done("readable", 3, {"shop/port": "81"}),
+    ],
 )
 
 
@@ -115,7 +118,7 @@ DELETING = Rule(
         ),
     },
     outcomes=[
-        Rejected("required", "shop/host", "reads shop/ in json format"),
+        Rejected("required", "shop/host", "reads shop/ in json format", kind="breaks_reader"),
         Done("optional", "shop/name", {"shop/name": None}),
     ],
 )
@@ -141,8 +144,10 @@ NESTING = Rule(
         ),
     },
     outcomes=[
-        Rejected("below a value", "shop/port/http", "reads shop/ in json format"),
-        Rejected("above a section", "shop/db", "reads shop/ in json format"),
+        Rejected(
+            "below a value", "shop/port/http", "reads shop/ in json format", kind="breaks_reader"
+        ),
+        Rejected("above a section", "shop/db", "reads shop/ in json format", kind="breaks_reader"),
         Done("in a section", "shop/db/name", {"shop/db/name": "x"}),
     ],
 )

@@ -43,9 +43,11 @@ SCOPE = Rule(
     prepare=change_all,
     ways=ways(),
     outcomes=[
-        Rejected("empty prefix", ("", ""), "the prefix is empty"),
-        Rejected("empty prefix, forced", ("", "force"), "the prefix is empty"),
-        Rejected("all and a prefix", ("config/", "all"), "selects all keys"),
+        Rejected("empty prefix", ("", ""), "the prefix is empty", kind="invalid_prefix"),
+        Rejected(
+            "empty prefix, forced", ("", "force"), "the prefix is empty", kind="invalid_prefix"
+        ),
+        Rejected("all and a prefix", ("config/", "all"), "selects all keys", kind="invalid_prefix"),
         Done(
             "all",
             ("", "all"),
@@ -53,8 +55,15 @@ SCOPE = Rule(
         ),
         Done("folder without its slash", ("config/shop", ""), {"config/shop/port": "old"}),
         Done("one key", ("node1", ""), {"node1": "old"}),
-        Rejected("part of a name", ("node", ""), "there is no folder node/.*node1"),
-        Rejected("empty past", ("config/shop-admin", ""), "had no keys then"),
+        Rejected(
+            "part of a name",
+            ("node", ""),
+            "there is no folder node/.*node1",
+            kind="source_not_found",
+        ),
+        Rejected(
+            "empty past", ("config/shop-admin", ""), "had no keys then", kind="source_not_found"
+        ),
     ],
 )
 
@@ -70,7 +79,7 @@ SCHEMA = Rule(
     prepare=require_port,
     ways=ways(),
     outcomes=[
-        Rejected("required", ("shop/", ""), "port.*required"),
+        Rejected("required", ("shop/", ""), "port.*required", kind="policy_violation"),
         Done("forced", ("shop/", "force"), {"shop/port": None}),
         Done("not required", ("mail/", ""), {"mail/port": None}),
     ],

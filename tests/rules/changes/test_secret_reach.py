@@ -25,8 +25,18 @@ LIST = Rule(
     prepare=mask("shop/users"),
     ways=uploads("shop/"),
     outcomes=[
-        Rejected("empty", users(("a", '""'), ("b", '""')), r"cannot stand for its part ./pin"),
-        Rejected("null", users(("a", "null"), ("b", '""')), "cannot stand for its part"),
+        Rejected(
+            "empty",
+            users(("a", '""'), ("b", '""')),
+            r"cannot stand for its part ./pin",
+            kind="invalid_source",
+        ),
+        Rejected(
+            "null",
+            users(("a", "null"), ("b", '""')),
+            "cannot stand for its part",
+            kind="invalid_source",
+        ),
         Done("whole list", ("users: []",), {}),
         Done(
             "reordered",

@@ -22,8 +22,13 @@ OVERRIDE = Rule(
     prepare=read_layers,
     ways=uploads("prod/"),
     outcomes=[
-        Rejected("unmasked", OVERRIDING, f"secret {PIN}.*kvstore policy set prod/db/pin --secret"),
-        Rejected("forced", (*OVERRIDING, "force"), "would unmask a secret"),
+        Rejected(
+            "unmasked",
+            OVERRIDING,
+            f"secret {PIN}.*kvstore policy set prod/db/pin --secret",
+            kind="unmasks_secret",
+        ),
+        Rejected("forced", (*OVERRIDING, "force"), "would unmask a secret", kind="unmasks_secret"),
         Done("asked for", (*OVERRIDING, "unmask"), {"prod/db/pin": "hunter3"}),
         Done("empty", ('name: prod\ndb: {pin: ""}',), {"prod/db/pin": ""}),
         Done("another property", ("name: prod\ndb: {host: db2}",), {"prod/db/host": "db2"}),
@@ -48,8 +53,18 @@ PUT = Rule(
         "python": lambda site, it: site.python(lambda db: db.put(it[0], "x", force=bool(it[1]))),
     },
     outcomes=[
-        Rejected("override", ("prod/db/pin", ""), "policy set prod/db/pin --secret.*[Uu]nmask"),
-        Rejected("spelling of a future secret", ("prod/db.token", ""), "another spelling"),
+        Rejected(
+            "override",
+            ("prod/db/pin", ""),
+            "policy set prod/db/pin --secret.*[Uu]nmask",
+            kind="unmasks_secret",
+        ),
+        Rejected(
+            "spelling of a future secret",
+            ("prod/db.token", ""),
+            "another spelling",
+            kind="unmasks_secret",
+        ),
         Done("override, asked for", ("prod/db/pin", "--unmask"), {"prod/db/pin": "x"}),
         Done("rotation", (PIN, ""), {PIN: "x"}),
         Done("another property", ("prod/db/host", ""), {"prod/db/host": "x"}),
@@ -63,7 +78,12 @@ SPELLING = Rule(
     ways={name: way for name, way in PUT.ways.items() if name not in ("rest", "python")},
     absent=dict.fromkeys(("rest", "python"), "a put that creates no override is plain"),
     outcomes=[
-        Rejected("spelling", ("shop/DB_PIN", ""), "policy set shop/DB_PIN --secret.*[Uu]nmask"),
+        Rejected(
+            "spelling",
+            ("shop/DB_PIN", ""),
+            "policy set shop/DB_PIN --secret.*[Uu]nmask",
+            kind="unmasks_secret",
+        ),
         Done("spelling, asked for", ("shop/DB_PIN", "--unmask"), {"shop/DB_PIN": "x"}),
         Done("similar name", ("shop/db-pinned", ""), {"shop/db-pinned": "x"}),
     ],
@@ -80,7 +100,12 @@ WHOLE_FILE = Rule(
     },
     absent={"console": "it sends the same batch as the CLI"},
     outcomes=[
-        Rejected("new property", ("db: {pin: x}\n", False), "would unmask a secret"),
+        Rejected(
+            "new property",
+            ("db: {pin: x}\n", False),
+            "would unmask a secret",
+            kind="unmasks_secret",
+        ),
         Done("asked for", ("db: {pin: x}\n", True), {"prod/": "db: {pin: x}\n"}),
         Done("another property", ("db: {host: x}\n", False), {"prod/": "db: {host: x}\n"}),
     ],

@@ -59,7 +59,7 @@ def import_in_console(site, name, force=False):
     request["stamp"] = parsed.get("stamp", "")
     plan = site.console("POST", "/ui/change", request | {"dry_run": True})
     if "rejection" in plan:
-        raise RejectedError(plan["rejection"]["message"])
+        raise RejectedError(plan["rejection"]["message"], plan["rejection"]["kind"])
     site.console("POST", "/ui/change", request)
     return plan
 
@@ -81,9 +81,21 @@ STAMP = Rule(
     prepare=export_before_each_change,
     ways=WAYS | {"console: import": lambda site, it: import_in_console(site, *it)},
     outcomes=[
-        Rejected("changed", ["changed"], "shop/debug, shop/pool(,| and) shop/zone changed after"),
-        Rejected("added", ["added"], "shop/debug(,| and) shop/zone changed after"),
-        Rejected("deleted", ["deleted"], "shop/zone changed after .* was exported.*[Ff]orce"),
+        Rejected(
+            "changed",
+            ["changed"],
+            "shop/debug, shop/pool(,| and) shop/zone changed after",
+            kind="keys_changed",
+        ),
+        Rejected(
+            "added", ["added"], "shop/debug(,| and) shop/zone changed after", kind="keys_changed"
+        ),
+        Rejected(
+            "deleted",
+            ["deleted"],
+            "shop/zone changed after .* was exported.*[Ff]orce",
+            kind="keys_changed",
+        ),
         Done("fresh", ["fresh"], GREETED),
         Done("forced", ["deleted", True], RESTORED, names_the_undone_key),
         Done("without its stamp", ["unstamped"], RESTORED),

@@ -67,8 +67,18 @@ TYPE = Rule(
         "console": lambda site, it: console_put(site, *it),
     },
     outcomes=[
-        Rejected("off over a Boolean", ("shop/debug", "off", ""), "not true or false.*[Ff]orce"),
-        Rejected("text over a number", ("shop/port", "auto", ""), "not a number.*[Ff]orce"),
+        Rejected(
+            "off over a Boolean",
+            ("shop/debug", "off", ""),
+            "not true or false.*[Ff]orce",
+            kind="wrong_type",
+        ),
+        Rejected(
+            "text over a number",
+            ("shop/port", "auto", ""),
+            "not a number.*[Ff]orce",
+            kind="wrong_type",
+        ),
         stored("fitting", "shop/debug", "false", expected=False),
         stored("forced", "shop/debug", "off", "off", "force"),
         stored("text over null", "shop/proxy", "squid", "squid"),
@@ -110,9 +120,24 @@ OVERRIDE = Rule(
         ),
     },
     outcomes=[
-        Rejected("off over a Boolean", ("prod/debug", "off", ""), "not true or false, unlike shop"),
-        Rejected("text over a number", ("prod/port", "many", ""), "not a number, unlike shop"),
-        Rejected("text over a list", ("prod/ids", "all", ""), "not a list or an object, unlike"),
+        Rejected(
+            "off over a Boolean",
+            ("prod/debug", "off", ""),
+            "not true or false, unlike shop",
+            kind="wrong_type",
+        ),
+        Rejected(
+            "text over a number",
+            ("prod/port", "many", ""),
+            "not a number, unlike shop",
+            kind="wrong_type",
+        ),
+        Rejected(
+            "text over a list",
+            ("prod/ids", "all", ""),
+            "not a list or an object, unlike",
+            kind="wrong_type",
+        ),
         overridden("fitting", "debug", "false", expected=False),
         overridden("over a string", "name", "cart", "cart"),
         overridden("forced", "debug", "off", "off", "force"),

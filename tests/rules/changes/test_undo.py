@@ -42,11 +42,18 @@ LAST = Rule(
         Done("no slash", "shop", {"shop/port": "80", "shop/host": "db1", "shop/debug": None}),
         Done("one key", "node1", {"node1": "old"}),
         Done("named secret", "mail/password", {"mail/password": "old"}),
-        Rejected("secret", "mail/", "changed the secret mail/password.*kvstore revert [0-9]+"),
-        Rejected("other keys", "a/", "also changed b/x.*kvstore revert [0-9]+"),
-        Rejected("part of a name", "node", "no change of node is known"),
-        Rejected("revision", "4", "kvstore revert 4"),
-        Rejected("empty prefix", "", "the prefix is empty"),
+        Rejected(
+            "secret",
+            "mail/",
+            "changed the secret mail/password.*kvstore revert [0-9]+",
+            kind="ambiguous_undo",
+        ),
+        Rejected(
+            "other keys", "a/", "also changed b/x.*kvstore revert [0-9]+", kind="ambiguous_undo"
+        ),
+        Rejected("part of a name", "node", "no change of node is known", kind="source_not_found"),
+        Rejected("revision", "4", "kvstore revert 4", kind="source_not_found"),
+        Rejected("empty prefix", "", "the prefix is empty", kind="invalid_prefix"),
     ],
 )
 

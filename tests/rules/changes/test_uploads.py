@@ -29,8 +29,15 @@ MOST_KEYS = Rule(
     },
     absent=NO_UPLOADS,
     outcomes=[
-        Rejected("parent", ("config/", {"host": "2"}), r"4 of the 4 under config/.*prune=true"),
-        Rejected("three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4"),
+        Rejected(
+            "parent",
+            ("config/", {"host": "2"}),
+            r"4 of the 4 under config/.*prune=true",
+            kind="deletes_most",
+        ),
+        Rejected(
+            "three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4", kind="deletes_most"
+        ),
         Done(
             "half",
             ("config/", {"shop": {"host": "1", "port": "1"}}),
@@ -66,8 +73,13 @@ FLATTENED = Rule(
     },
     absent=dict.fromkeys(("cli", "python", "console"), "only curl removes line breaks"),
     outcomes=[
-        Rejected("hidden line", ("properties&prune=false", "name=shopport=81"), "curl -T"),
-        Rejected("deletion", ("yaml", "name: shop"), "curl -T"),
+        Rejected(
+            "hidden line",
+            ("properties&prune=false", "name=shopport=81"),
+            "curl -T",
+            kind="invalid_argument",
+        ),
+        Rejected("deletion", ("yaml", "name: shop"), "curl -T", kind="invalid_argument"),
         Done("no deletion", ("yaml", "{name: shop, port: 81}"), {"shop/port": "81"}),
         Done("keeping", ("yaml&prune=false", "port: 81"), {"shop/port": "81"}),
         Done("line break", ("yaml", "name: shop\n"), {"shop/port": None}),
@@ -82,7 +94,12 @@ FILE_NAME = Rule(
     },
     absent=dict.fromkeys(("cli", "python", "console"), "only curl appends the name"),
     outcomes=[
-        Rejected("appended", (OLD_CURL, APPENDED), "400.*file name app.yml.*after 'prefix'"),
+        Rejected(
+            "appended",
+            (OLD_CURL, APPENDED),
+            "400.*file name app.yml.*after 'prefix'",
+            kind="invalid_argument",
+        ),
         Done("current curl", ("curl/8.5.0", APPENDED), {"shop/app.yml/a": "1"}),
         Done("prefix first", (OLD_CURL, "prefix=app/a.yml&format=yaml"), {"app/a.yml/a": "1"}),
         Done("no file name", (OLD_CURL, "format=yaml&prefix=a/b.com"), {"a/b.com/a": "1"}),

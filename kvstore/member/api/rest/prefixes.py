@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import msgspec
 
 from kvstore.client.neighbors import check_neighbors
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
 from kvstore.member.api.rest.checked_keys import check_readers
@@ -66,7 +66,9 @@ async def check_deletions(
     if any((each.key, each.range_end) == below(b"") for each in deletes):
         check_all_keys(b"", all_keys=query.all_, spelling="the parameter 'all'")
     elif query.all_:
-        raise bad_request("parameter 'all' requires the deletion of an empty prefix")
+        raise ErrorKind.INVALID_PREFIX.detailed(
+            "parameter 'all' requires the deletion of an empty prefix"
+        )
 
     def read(_: object, request: RangeRequest) -> Awaitable[RangeResponse]:
         return response_to(service.range, request, caller)

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from kvstore import types as t
+from kvstore.client.lowlevel import error_from_response
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.error_map import HTTP_STATUS, error_body, reason, stream_error_line
 from kvstore.member.api.json.decode import Malformed, decode, decode_sliced
@@ -149,3 +150,9 @@ def test_long_lists_are_decoded_in_slices_with_the_same_result_and_errors():
     invalid = decode_sliced(t.RolloutStartRequest, body.replace(b"true", b"1"), 100, budget)
     with pytest.raises(Malformed, match=r"rollout\.changes\[2\]\.deleted"):
         finish(invalid, budget)
+
+
+@pytest.mark.parametrize("kind", ErrorKind)
+def test_client_gets_the_kind_of_each_error(kind):
+    response = error_response(kind.error())
+    assert kind.matches(error_from_response(response.status, response.body, safe=True))
