@@ -153,10 +153,6 @@ class ErrorKind(enum.Enum):
         label: The name in lowercase, which is the value of ``KvError.kind``.
     """
 
-    code: Code
-    message: str
-    label: str
-
     def __new__(cls, *_: object) -> Self:
         """Number the members, so that two with the same code and no message are not aliases."""
         member = object.__new__(cls)
@@ -414,7 +410,7 @@ GENERAL_KINDS: Final = frozendict(
 )
 """The kind of an error that has no ``ErrorKind``."""
 _BY_MESSAGE: Final = frozendict({kind.message: kind for kind in ErrorKind if kind.message})
-_MESSAGE_PARTS_MAX: Final = 1 + max(message.count(": ") for message in _BY_MESSAGE)
+_MESSAGE_PARTS_MAX: Final = 1 + max(each.count(": ") for each in _BY_MESSAGE)
 _BY_BEGINNING: Final = frozendict(
     {
         "grpc: received message larger than": ErrorKind.MESSAGE_TOO_LARGE,

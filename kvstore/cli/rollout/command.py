@@ -425,7 +425,7 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
         except (KeyboardInterrupt, KvError) as error:
             if stored.by_leader and not check:
                 print_status(f"the rollout continues unless it has ended; {_follow_hint(stored)}")
-            elif not ErrorKind.ROLLOUT_DRIVEN.matches(error):
+            elif not (isinstance(error, KvError) and ErrorKind.ROLLOUT_DRIVEN.matches(error)):
                 print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
                 run(driver.pause())
             raise

@@ -247,6 +247,7 @@ def test_copy_goes_only_to_the_accepted_token_that_read_it(
             root.role_revoke_permission("denied-consul", "shop/", b"shop0")
         anonymous = fresh(api, SHOP)
         assert (anonymous.status, b"no token" in anonymous.body) == (401, True)
+        assert b'"kind":"unauthenticated"' in anonymous.body
         assert 'Basic realm="kvstore"' in anonymous.headers.get_all("WWW-Authenticate", [])
         assert fresh(api, SHOP, bearer(tokens["revoked"])).status == 401
         assert api.get("kv/shop/password", bearer(tokens["revoked-consul"])).status == 403

@@ -49,6 +49,7 @@ async def test_event_source_reconnects_while_there_is_no_leader(cluster: Cluster
         assert resumed.body.startswith(
             b'id: 1\n\nevent: end\ndata: {"error":"etcdserver: no leader'
         )
+        assert b'"kind":"no_leader"' in resumed.body
         # A first connection gets a position too, so that it skips nothing when it reconnects.
         first = await client("GET", target, Accept=EVENTS)
         assert first.body.startswith(b'event: position\nid: 2\ndata: {"revision":2}\n\nevent: end')
