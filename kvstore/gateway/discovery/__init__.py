@@ -1,1 +1,1 @@
-"""The gateway's local copy of the store, and the services found in it."""
+"""The gateway's local copy of the store, the host names of services, and its DNS server."""

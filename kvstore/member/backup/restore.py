@@ -1,10 +1,10 @@
 """Restores a backup into the data directory of a new cluster's member.
 
 Each member restores offline from the same file with the same flags, and derives the shared data
-from them: the member and cluster IDs (``identity.py``), the state with its membership replaced
-(``apply/new_cluster.py``), and each member's log ID. Members therefore know each other's log IDs
-from the start (``PeerHandler.check_link``), and reject a peer that was restored from another file
-or not at all. Alternatively, only one member restores, and the others join it (``seed.py``).
+from them: the member and cluster IDs (``node/identity.py``), the state with its membership replaced
+(``store/apply/new_cluster.py``), and each member's log ID. Members therefore know each other's log
+IDs from the start (``PeerHandler.check_link``), and reject a peer that was restored from another
+file or not at all. Alternatively, only one member restores, and the others join it (``seed.py``).
 
 data-dir/member.restoring    while the restore is in progress
 data-dir/member              once it is complete and durable

@@ -6,7 +6,6 @@
 - ``transport``: peer connections;
 - ``storage``: the data directory, recovery at startup, and repair;
 - ``snapshots``: taking, sending and installing snapshots;
-- ``backup``: backup and restore;
 - ``startup``: cluster discovery and joining;
 - ``membership``: membership changes and leadership transfer;
 - ``maintenance``: alarms, compaction and health checks.

@@ -9,8 +9,8 @@
     headers: [X-Auth-Request-Email]
 
 Routes refer to an auth service only through its groups. A gateway that rejects the document
-therefore grants those groups to nobody, and the routes stay closed. ``proxy/auth_check.py`` makes
-the call.
+therefore grants those groups to nobody, and the routes stay closed. The proxy makes the call
+(``gateway/proxy/auth_check.py``).
 
 The services behind those routes still trust the passed headers, and may have other routes. A
 document that is invalid is therefore scanned for the headers that it may have meant.

@@ -1,4 +1,4 @@
-"""The routes that inherit another route's rule (``routing/access.py``)."""
+"""The routes that inherit another route's rule (``routes/table/access.py``)."""
 
 from collections.abc import Iterator, Set
 from itertools import islice

@@ -1,6 +1,6 @@
 """The callers that a change to the routes would admit, although they are denied now.
 
-Adding a route opens no protected path (``routing/access.py``), but three things do:
+Adding a route opens no protected path (``routes/table/access.py``), but three things do:
 
 - A rule is deleted, or its scope shrinks. Its paths are then open on every route that inherited it.
 - A service loses its last rule, or gets an open route on its own host. Calls by name then pass.

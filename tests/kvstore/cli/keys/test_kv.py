@@ -66,16 +66,16 @@ def test_rejected_put_leaves_no_lease(db, run):
 
 
 @pytest.mark.parametrize(
-    ("options", "answer", "is_deleted"),
+    ("options", "typed", "is_deleted"),
     [([], "\n", False), ([], None, False), ([], "y\n", True), (["--range"], None, True)],
 )
 def test_two_keys_are_not_deleted_as_a_range_unasked_at_a_terminal(
-    db, run, monkeypatch, options, answer, is_deleted
+    db, run, monkeypatch, options, typed, is_deleted
 ):
     db.put("m", "1")
     monkeypatch.setattr(kv, "is_interactive", lambda: True)
-    monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: answer is not None)
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: typed is not None)
     code, _, err = run("del", "a", "z", *options)
     assert (code == 0, db.get("m") is None) == (is_deleted, is_deleted)
     assert ("two arguments are a range" in err) == (not options)
