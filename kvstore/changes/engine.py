@@ -9,10 +9,10 @@ Notices are collected before any check rejects, so a rejected plan can still be 
 from typing import Final
 
 from kvstore import types as t
+from kvstore.changes.checks.unmasked import needs_consent
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
 from kvstore.changes.sources.batch import run_batch
-from kvstore.changes.unmasked import needs_consent
 from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import drop_frames

@@ -9,15 +9,17 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes import writer
+from kvstore.changes.checks.empty_layers import emptied_layers, mark_notice
+from kvstore.changes.checks.gateway_checks import check_gateway
+from kvstore.changes.checks.inner_layers import check_inner_layers, inner_layer_notices
+from kvstore.changes.checks.readers import check_atomic, check_unbroken, reader_notices
+from kvstore.changes.checks.unmasked import check_masked
+from kvstore.changes.checks.validation import check_schemas
 from kvstore.changes.consequences import KeyChanges, Reader, notices_for, objections_to
 from kvstore.changes.draft import Draft
-from kvstore.changes.empty_layers import emptied_layers, mark_notice
 from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
-from kvstore.changes.gateway_checks import check_gateway
 from kvstore.changes.host import Host
-from kvstore.changes.inner_layers import check_inner_layers, inner_layer_notices
 from kvstore.changes.plan import Plan
-from kvstore.changes.readers import check_atomic, check_unbroken, reader_notices
 from kvstore.changes.send import send_batch
 from kvstore.changes.sources import undo
 from kvstore.changes.sources.copy import plan_copy
@@ -27,8 +29,6 @@ from kvstore.changes.sources.last_change import find_last_change
 from kvstore.changes.sources.promote import plan_promotion
 from kvstore.changes.sources.revert import plan_restore, plan_revert
 from kvstore.changes.tags import state_tag
-from kvstore.changes.unmasked import check_masked
-from kvstore.changes.validation import check_schemas
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.changes import PlannedChange

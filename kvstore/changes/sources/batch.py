@@ -10,15 +10,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.checks.empty_layers import emptied_layers, mark_notice
+from kvstore.changes.checks.gateway_checks import check_gateway
+from kvstore.changes.checks.readers import check_types, check_unbroken, reader_notices
+from kvstore.changes.checks.unmasked import check_masked
 from kvstore.changes.consequences import KeyChanges, Reader, notices_for, objections_to
 from kvstore.changes.consequences.reader import checked
-from kvstore.changes.empty_layers import emptied_layers, mark_notice
-from kvstore.changes.gateway_checks import check_gateway
 from kvstore.changes.host import Host
-from kvstore.changes.readers import check_types, check_unbroken, reader_notices
 from kvstore.changes.rollouts import write_warnings
 from kvstore.changes.send import Send, send_batch
-from kvstore.changes.unmasked import check_masked
 from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind, calls

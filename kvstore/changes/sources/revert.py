@@ -6,6 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.checks.unmasked import masking_advice
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, some_keys
 from kvstore.changes.host import Host
@@ -14,7 +15,6 @@ from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing, read_state
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.undo import restoring
-from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.placeholders import is_placeholder

@@ -17,8 +17,8 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
+from kvstore.changes.checks.empty_layers import marked_layers
 from kvstore.changes.client import run_change
-from kvstore.changes.empty_layers import marked_layers
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,

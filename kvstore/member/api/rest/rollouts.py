@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.changes.empty_layers import marked_layers
+from kvstore.changes.checks.empty_layers import marked_layers
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Reply

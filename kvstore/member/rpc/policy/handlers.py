@@ -10,8 +10,8 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.checks.unmasked import describe_unmasked
 from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
-from kvstore.changes.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.errors import Code, ErrorKind, KvError

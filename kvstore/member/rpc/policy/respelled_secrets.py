@@ -14,7 +14,7 @@ from contextlib import aclosing
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.unmasked import masking_advice
+from kvstore.changes.checks.unmasked import masking_advice
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.properties import loose_name
 from kvstore.documents.values import DEPTH_MAX

@@ -4,7 +4,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 
 from kvstore import types as t
-from kvstore.changes.unmasked import masking_advice
+from kvstore.changes.checks.unmasked import masking_advice
 from kvstore.documents.embedded_secrets import embedded_secrets, may_hold, possible_holders
 from kvstore.documents.hints import Hint
 from kvstore.errors import ErrorKind

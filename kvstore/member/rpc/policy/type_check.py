@@ -9,7 +9,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from kvstore import types as t
-from kvstore.changes.empty_layers import MARKERS_MAX
+from kvstore.changes.checks.empty_layers import MARKERS_MAX
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import is_unquoted, type_warning
 from kvstore.documents.type_markers import is_marker, may_have_marker

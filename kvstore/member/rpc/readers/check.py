@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.unmasked import describe_unmasked
+from kvstore.changes.checks.unmasked import describe_unmasked
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.required_layers import has_keys

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.changes.readers import check_atomic
+from kvstore.changes.checks.readers import check_atomic
 from kvstore.errors import KvError
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX

@@ -7,11 +7,11 @@ from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence
 
 from kvstore import types as t
+from kvstore.changes.checks.readers import known_readers
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, how_to_force, some_keys
 from kvstore.changes.host import Host
-from kvstore.changes.readers import known_readers
 from kvstore.errors import ErrorKind
 from kvstore.types import NoticeKind
 from kvstore.util.quoting import escape_bytes

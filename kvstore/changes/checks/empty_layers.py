@@ -7,9 +7,9 @@ empty key that equals the layer's prefix, makes the removal take effect instead.
 from typing import Final
 
 from kvstore import types as t
+from kvstore.changes.checks.readers import known_readers
 from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.host import Host
-from kvstore.changes.readers import known_readers
 from kvstore.client import UnreachableError, prefix_end
 from kvstore.errors import KvError
 from kvstore.util.prefixes import common_prefix
