@@ -14,7 +14,7 @@ from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.member.rpc.records.rollouts import HISTORY, overlaps, rollout_in
 from kvstore.member.rpc.rollouts.history import excerpts
-from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, read_coverage

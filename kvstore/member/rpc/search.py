@@ -11,7 +11,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import call_async
 from kvstore.store.auth.authorize import Identity, read_coverage, readable_below
 from kvstore.store.mvcc.compaction import Pin

@@ -11,8 +11,8 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
-from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.store.apply.failures import Failure
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity

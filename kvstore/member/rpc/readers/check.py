@@ -34,8 +34,8 @@ from kvstore.member.rpc.readers.overrides import (
 )
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.readers.turns import Turns
-from kvstore.member.rpc.rollouts.visibility import HIDDEN, Visibility
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.visibility import HIDDEN, Visibility
 from kvstore.schemas.checker import ViolationError, key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage

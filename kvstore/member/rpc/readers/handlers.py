@@ -12,8 +12,8 @@ from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.readers.turns import Turns
-from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.mvcc.keyrange import prefix_end

@@ -18,7 +18,7 @@ from kvstore.documents.properties import Path
 from kvstore.documents.values import without_newline
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.rollouts.visibility import Visibility
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.schemas.checker import key_text
 from kvstore.schemas.time_limit import TimeLimit
 from kvstore.util.quoting import escape_text, some_of

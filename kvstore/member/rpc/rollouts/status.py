@@ -23,9 +23,9 @@ from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
-from kvstore.member.rpc.rollouts.visibility import Visibility
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_end

@@ -21,7 +21,7 @@ from kvstore.member.rpc.recent_changes import (
     REVISION_KEYS_MAX,
     RecentChanges,
 )
-from kvstore.member.rpc.rollouts.visibility import HIDDEN
+from kvstore.member.rpc.visibility import HIDDEN
 from kvstore.store.auth.identity import ANONYMOUS
 from kvstore.store.commands import WriteMetadata
 from kvstore.store.mvcc import change_index, recent_versions

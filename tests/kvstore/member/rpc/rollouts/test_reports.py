@@ -12,7 +12,7 @@ from kvstore.errors import KvError
 from kvstore.member.rpc.document_reads import views
 from kvstore.member.rpc.records import rollouts as records
 from kvstore.member.rpc.rollouts import reports
-from kvstore.member.rpc.rollouts.visibility import HIDDEN
+from kvstore.member.rpc.visibility import HIDDEN
 from kvstore.types.redaction import without_details
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
