@@ -8,6 +8,7 @@ from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.access import AccessHandlers
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.cluster import ClusterHandlers
 from kvstore.member.rpc.credentials.authorization import Authorizer
 from kvstore.member.rpc.credentials.issuers import IssuerVerifier
@@ -28,7 +29,6 @@ from kvstore.member.rpc.fairness.scheduler import Scheduler
 from kvstore.member.rpc.fairness.top import TopHandlers
 from kvstore.member.rpc.health import HealthHandlers
 from kvstore.member.rpc.history import HistoryHandlers
-from kvstore.member.rpc.known_layers import KnownLayers
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lease import LeaseHandlers
 from kvstore.member.rpc.lock import LockHandlers

@@ -9,8 +9,8 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall, Reply
 from kvstore.member.api.rest.type_warnings import with_warnings
+from kvstore.member.rpc.checks.type_check import WARNINGS_MAX
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.policy.type_check import WARNINGS_MAX
 from kvstore.member.rpc.service import Service
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()

@@ -17,25 +17,25 @@ from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.known_layers import KnownLayers
-from kvstore.member.rpc.policy.delegated import takeover_warnings
-from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
-from kvstore.member.rpc.policy.proposer import PolicyProposer
-from kvstore.member.rpc.policy.put_check import PutCheck
-from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
-from kvstore.member.rpc.policy.respelled_secrets import check_stored_spellings, respelled_secrets
-from kvstore.member.rpc.policy.secret_files import secret_policy_warnings, secret_write_warnings
-from kvstore.member.rpc.policy.secret_holders import check_secret_policy, exposing_puts
-from kvstore.member.rpc.policy.spanning_rules import (
+from kvstore.member.rpc.checks.known_layers import KnownLayers
+from kvstore.member.rpc.checks.put_check import PutCheck
+from kvstore.member.rpc.checks.respelled_secrets import check_stored_spellings, respelled_secrets
+from kvstore.member.rpc.checks.secret_files import secret_policy_warnings, secret_write_warnings
+from kvstore.member.rpc.checks.secret_holders import check_secret_policy, exposing_puts
+from kvstore.member.rpc.checks.spanning_rules import (
     SpanningCheck,
     chunks,
     distinct,
     range_of,
     reported_layers,
 )
+from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.policy.delegated import takeover_warnings
+from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
+from kvstore.member.rpc.policy.proposer import PolicyProposer
+from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
 from kvstore.member.rpc.policy.stored_losses import policies_after
-from kvstore.member.rpc.policy.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.records.rollouts import overlaps
 from kvstore.member.rpc.waiter import Tasks

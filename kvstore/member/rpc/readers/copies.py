@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 from sortedcontainers import SortedList
 
-from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.readers import table
 from kvstore.member.rpc.readers.table import Client, LastRead, Reader, Selection
 

@@ -6,12 +6,12 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.keys import completed_prefix
+from kvstore.member.rpc.checks.reader_check import ReaderCheck, ViewViolations
+from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.readers.check import ReaderCheck, ViewViolations
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
-from kvstore.member.rpc.readers.turns import Turns
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks

@@ -31,7 +31,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
-from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.readers.copies import ReaderCopies
 from kvstore.member.rpc.readers.forgotten import Forgetting, ForgottenReaders
 from kvstore.member.rpc.readers.table import (

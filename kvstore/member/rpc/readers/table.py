@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.types.readers import FAILING_SECONDS
 
 TABLE_BYTES_MAX: Final = 4 * 1024 * 1024

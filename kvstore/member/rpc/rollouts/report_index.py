@@ -6,7 +6,7 @@ from typing import Final
 from sortedcontainers import SortedDict
 
 from kvstore import types as t
-from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.workers import EXITS
 from kvstore.member.rpc.system_access import SystemAccess

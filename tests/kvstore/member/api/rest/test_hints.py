@@ -9,7 +9,7 @@ from kvstore import types as t
 from kvstore.client import op
 from kvstore.errors import KvError
 from kvstore.member.rpc.batches import operations_max
-from kvstore.member.rpc.policy.type_check import WARNINGS_MAX
+from kvstore.member.rpc.checks.type_check import WARNINGS_MAX
 from tests.kvstore.member.api.rest.document_layers import LAYERS, SHOP, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import (

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.node.peer_notes import PULL_SECONDS
+from kvstore.member.rpc.checks import reader_check as check
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.member.rpc.readers import check, registry
+from kvstore.member.rpc.readers import registry
 from kvstore.member.rpc.readers.forgotten import FORGOTTEN_MAX, Forgetting, ForgottenReaders
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready

@@ -11,8 +11,8 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.node.sliced_task import DeliveryQueue
+from kvstore.member.rpc.checks.reader_check import ReaderCheck
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.readers.check import ReaderCheck
 from kvstore.member.rpc.renewal_batches import UNBATCHED_BURST, RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.rpc.system_access import SystemAccess

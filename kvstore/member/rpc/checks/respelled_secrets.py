@@ -20,7 +20,7 @@ from kvstore.documents.properties import loose_name
 from kvstore.documents.values import DEPTH_MAX
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
+from kvstore.member.rpc.checks.spanning_rules import chunks, range_of
 from kvstore.schemas.checker import key_text
 from kvstore.util.prefixes import common_prefix
 

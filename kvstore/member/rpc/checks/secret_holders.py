@@ -8,7 +8,7 @@ from kvstore.changes.checks.unmasked import masking_advice
 from kvstore.documents.embedded_secrets import embedded_secrets, may_hold, possible_holders
 from kvstore.documents.hints import Hint
 from kvstore.errors import ErrorKind
-from kvstore.member.rpc.policy.spanning_rules import range_of
+from kvstore.member.rpc.checks.spanning_rules import range_of
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.store import Store

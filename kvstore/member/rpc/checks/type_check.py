@@ -16,10 +16,10 @@ from kvstore.documents.type_markers import is_marker, may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.known_layers import KnownLayers
+from kvstore.member.rpc.checks.same_type import may_lose_type
+from kvstore.member.rpc.checks.stored_files import PARTS_MAX, StoredFiles
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.known_layers import KnownLayers
-from kvstore.member.rpc.policy.same_type import may_lose_type
-from kvstore.member.rpc.policy.stored_files import PARTS_MAX, StoredFiles
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded

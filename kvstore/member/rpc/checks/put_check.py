@@ -15,8 +15,8 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.lookalikes import apparent_type, lookalike_warnings
 from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.policy.same_type import keeps_type
-from kvstore.member.rpc.policy.stored_files import Records, StoredFiles
+from kvstore.member.rpc.checks.same_type import keeps_type
+from kvstore.member.rpc.checks.stored_files import Records, StoredFiles
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at

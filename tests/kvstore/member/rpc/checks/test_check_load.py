@@ -10,10 +10,10 @@ import pytest
 from kvstore import types as t
 from kvstore.changes.checks.readers import check_atomic
 from kvstore.errors import KvError
+from kvstore.member.rpc.checks.put_check import PutCheck
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX
 from kvstore.member.rpc.policy.handlers import SCANS_MAX
-from kvstore.member.rpc.policy.put_check import PutCheck
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
 from tests.support.cluster import Cluster

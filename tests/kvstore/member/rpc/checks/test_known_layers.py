@@ -3,7 +3,7 @@
 import asyncio
 
 from kvstore import types as t
-from kvstore.member.rpc.known_layers import KnownLayers
+from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.readers.copies import ReaderCopies
 from kvstore.member.rpc.readers.table import LastRead, ReaderTable, size_of
 from tests.support.cluster import Cluster

@@ -14,6 +14,16 @@ from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.rpc.checks.overrides import (
+    Nulls,
+    OverrideCheck,
+    Unmasked,
+    describe_hiding,
+    describe_overrides,
+)
+from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
+from kvstore.member.rpc.checks.spanning_rules import policies_of, range_of
+from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
@@ -23,17 +33,6 @@ from kvstore.member.rpc.document_reads.snapshot import (
     Snapshot,
     Values,
 )
-from kvstore.member.rpc.policy.same_type import is_indifferent, keeps_type
-from kvstore.member.rpc.policy.spanning_rules import policies_of, range_of
-from kvstore.member.rpc.readers.overrides import (
-    Nulls,
-    OverrideCheck,
-    Unmasked,
-    describe_hiding,
-    describe_overrides,
-)
-from kvstore.member.rpc.readers.table import Selection
-from kvstore.member.rpc.readers.turns import Turns
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import HIDDEN, Visibility
 from kvstore.schemas.checker import ViolationError, key_text
@@ -204,7 +203,7 @@ class ReaderCheck:
         self, readers: Sequence[t.ConfigReader], budget: Budget
     ) -> Sliced[list[list[t.ConfigReader]]]:
         """Return the readers of the changed layers, grouped by the response that they get."""
-        groups: dict[Selection, list[t.ConfigReader]] = {}
+        groups: dict[object, list[t.ConfigReader]] = {}
         for count, reader in enumerate(readers, 1):
             if not count % _STEP and budget.spent():
                 yield

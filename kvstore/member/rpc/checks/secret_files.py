@@ -6,7 +6,7 @@ from itertools import islice
 
 from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.policy.spanning_rules import chunks, range_of
+from kvstore.member.rpc.checks.spanning_rules import chunks, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.types.file_access import FOLDER_FILES_MAX
