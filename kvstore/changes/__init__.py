@@ -5,6 +5,6 @@ in each. This package therefore reaches the cluster only through the ordinary AP
 member gives it its own handlers, and a command whose server cannot run it gives it a transport.
 
 ``engine.py`` is the entry point, and ``client.py`` calls it from a command. ``sources`` plans each
-kind of change, and ``planned.py`` checks and commits the plan. ``consequences`` describes what an
-action breaks or exposes, and ``folders`` has the rules for keys that are kept as files.
+kind of change, ``checks`` decides on it, and ``planned.py`` commits it. ``consequences`` describes
+what an action breaks or exposes, and ``folders`` has the rules for keys that are kept as files.
 """

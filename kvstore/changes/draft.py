@@ -1,9 +1,10 @@
 """A source's plan, with what the engine needs to check and commit it."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from kvstore import types as t
+from kvstore.changes.exemptions import Exemptions
 from kvstore.changes.plan import Plan
 from kvstore.documents.planning.changes import batch_of
 from kvstore.documents.planning.listing import Listing
@@ -23,7 +24,14 @@ class Draft(NamedTuple):
         checks_whole: Whether the schemas' rules that span keys reject it, instead of warning.
         restored_revision: The revision that it returns a prefix to.
         objection: The error of a rule that only this source has.
+        doubt: The same, for a rule that ``force`` overrides.
         named: If it prunes, the names that its source has, or deletes on purpose.
+        exemptions: The rules in ``checks/table.py`` that this source relaxes.
+        too_large: If it must not be split, this turns the store's error into the source's advice.
+        is_document: Whether its keys come from one document.
+        is_past: Whether it returns all keys of its prefix to an earlier state.
+        may_empty: Whether it may delete every key.
+        marks_layers: Whether a layer that it empties is still read, and so needs its mark.
     """
 
     plan: Plan
@@ -35,7 +43,14 @@ class Draft(NamedTuple):
     checks_whole: bool = True
     restored_revision: int = 0
     objection: KvError | None = None
+    doubt: KvError | None = None
     named: Collection[bytes] | None = None
+    exemptions: Exemptions = frozendict()
+    too_large: Callable[[KvError], KvError] | None = None
+    is_document: bool = False
+    is_past: bool = False
+    may_empty: bool = True
+    marks_layers: bool = True
 
     def batch(self) -> t.BatchRequest:
         """Return the transaction that makes all changes, unless the keys have changed."""

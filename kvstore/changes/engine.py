@@ -2,31 +2,22 @@
 
 It awaits only its ``Host``, whose calls are ordinary ones as the caller. Permissions, policies,
 scheduling and the audit log therefore apply, and a member and a command can both run it.
-
-Notices are collected before any check rejects, so a rejected plan can still be shown whole.
 """
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import needs_consent
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
 from kvstore.changes.sources.batch import run_batch
 from kvstore.client.lowlevel import is_stale_token
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, KvError
 from kvstore.util.cycles import drop_frames
+lazy from kvstore.changes.planned import run_planned
 
 _REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
-_FORCEABLE: Final = (
-    ErrorKind.BREAKS_READER,
-    ErrorKind.EMPTIES_LAYER,
-    ErrorKind.WRONG_TYPE,
-    ErrorKind.PARTIAL_UPDATE,
-    ErrorKind.MISSING_SLASH,
-    ErrorKind.SPLITS_FILE,
-    ErrorKind.UNINTENDED_ACCESS,
-)
 
 
 async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
@@ -42,25 +33,19 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
         if request.batch is not None:
             await run_batch(host, request, request.batch, response)
         else:
-            # Imported lazily, so that `kvstore put` starts quickly with etcd too.
-            from kvstore.changes.planned import run_planned
-
             await run_planned(host, request, response)
     except KvError as error:
         if not (request.returns_rejection and _is_rejection(error)):
             raise
         drop_frames(error)
-        violations = list(getattr(error, "violations", ()))
-        response.rejection = t.Rejection(
-            error.code, error.message, error.hint, violations, kind=error.kind
+        response.rejection = replace(
+            response.rejection or t.Rejection(),
+            code=error.code,
+            message=error.message,
+            hint=error.hint,
+            violations=list(getattr(error, "violations", ())),
+            kind=error.kind,
         )
-        # A forced revert skips the rules that span keys.
-        is_revert = request.revert is not None and not (request.revert.undo or request.revert.last)
-        is_forceable = any(kind.matches(error) for kind in _FORCEABLE)
-        response.rejection.is_forceable = is_forceable or (is_revert and bool(violations))
-        kinds = {each.kind for each in response.notices}
-        is_pending = t.NoticeKind.UNMASKS_SECRET in kinds and needs_consent(request)
-        response.rejection.needs_unmask = is_pending or ErrorKind.UNMASKS_SECRET.matches(error)
     return response
 
 

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from kvstore.changes.errors import ChangeConflictError
 from kvstore.changes.policies import Policies
 from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
 from kvstore.documents.planning.changes import PlannedChange
@@ -11,10 +10,6 @@ from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
 from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Policy, Rollout
 from kvstore.util.prefixes import common_folder, common_prefix
-
-
-class RolloutInProgressError(ChangeConflictError):
-    """A rollout would keep instances on values other than the planned ones."""
 
 
 class Plan(NamedTuple):
@@ -137,31 +132,21 @@ class Plan(NamedTuple):
             rollouts=activity.rollouts, rejecting=activity.rejecting, notices=notices
         )
 
-    def check_rollouts(self, *, any_key: bool = True) -> None:
-        """Check that no rollout outlives the plan. Writing one of a rollout's keys aborts it.
+    def outliving_rollout(self, *, any_key: bool) -> Rollout | None:
+        """Return a rollout that stays in progress. Writing one of a rollout's keys aborts it.
 
         Args:
             any_key: If false, ignore the rollouts that change only unmanaged keys.
-
-        Raises:
-            RolloutInProgressError: A rollout would remain in progress.
         """
         for rollout in self.rollouts:
             is_managed = any(change.key not in self.unmanaged for change in rollout.changes)
             if (any_key or is_managed) and not self._aborts(rollout):
-                raise RolloutInProgressError(f"nothing was written: {describe(rollout)}")
+                return rollout
+        return None
 
     def _aborts(self, rollout: Rollout) -> bool:
         keys = {change.key for change in rollout.changes}
         return any(change.key in keys for change in self.changes)
-
-    def check_message(self, message: str) -> None:
-        """Raise a ``KvError`` if the message is empty and a policy requires one."""
-        self.policies.check_message((change.key for change in self.changes), message)
-
-    def check_direct(self, advice: str = "") -> None:
-        """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
-        self.policies.check_direct((change.key for change in self.changes), advice)
 
     @property
     def value_changes(self) -> list[PlannedChange]:

@@ -1,42 +1,31 @@
 """The engine's steps for a source that needs a plan: plan, check, and commit or plan again."""
 
 import secrets
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes import writer
+from kvstore.changes.checks.check import Change
 from kvstore.changes.checks.empty_layers import emptied_layers, mark_notice
-from kvstore.changes.checks.gateway_checks import check_gateway
-from kvstore.changes.checks.inner_layers import check_inner_layers, inner_layer_notices
-from kvstore.changes.checks.readers import check_atomic, check_unbroken, reader_notices
-from kvstore.changes.checks.unmasked import check_masked
-from kvstore.changes.checks.validation import check_schemas
-from kvstore.changes.consequences import KeyChanges, Reader, notices_for, objections_to
+from kvstore.changes.checks.pipeline import decide, run_checks
+from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, contended, keys_changed, some_keys
+from kvstore.changes.errors import ChangeConflictError, contended, keys_changed
+from kvstore.changes.exemptions import UNDECIDED
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.send import send_batch
-from kvstore.changes.sources import undo
-from kvstore.changes.sources.copy import plan_copy
-from kvstore.changes.sources.document import plan_document
-from kvstore.changes.sources.keys import plan_keys
-from kvstore.changes.sources.last_change import find_last_change
-from kvstore.changes.sources.promote import plan_promotion
-from kvstore.changes.sources.revert import plan_restore, plan_revert
+from kvstore.changes.sources.choice import plan_source, resolved
 from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.changes import PlannedChange
-from kvstore.errors import Code, ConfigError, ErrorKind, KvError
+from kvstore.errors import Code, ConfigError, ErrorKind
 from kvstore.types import NoticeKind, calls
-from kvstore.util.cycles import copy_of
 from kvstore.util.private_keys import LABEL_END
-from kvstore.util.quoting import escape_bytes, escape_text
 
 ATTEMPTS_MAX: Final = 64
 """How often to plan again after a concurrent write."""
@@ -44,15 +33,11 @@ ATTEMPTS_MAX: Final = 64
 
 async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
     """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
-    undone: list[t.Notice] = []
-    if request.revert is not None and request.revert.last:
-        # Only once: after a concurrent write, a new plan must not undo that write instead.
-        response.undone_revision, notice = await find_last_change(host, request.prefix)
-        request = replace(request, revert=t.RevertSource(undo=response.undone_revision))
-        undone.append(notice)
+    # Only once: after a concurrent write, a new plan must not undo that write instead.
+    request, undone = await resolved(host, request, response)
     for _ in range(ATTEMPTS_MAX):
         try:
-            draft = await _plan(host, request)
+            draft = await plan_source(host, request)
         except ShapeError as error:
             raise ChangeConflictError(f"cannot edit these keys as one document: {error}") from None
         except (FormatError, ConfigError) as error:
@@ -77,26 +62,9 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
     raise contended()
 
 
-async def _plan(host: Host, request: t.ChangeRequest) -> Draft:
-    if request.document is not None:
-        return await plan_document(host, request, request.document)
-    if request.keys is not None:
-        return await plan_keys(host, request, request.keys)
-    if request.copy is not None:
-        return await plan_copy(host, request, request.copy)
-    if request.promote is not None:
-        return await plan_promotion(host, request, request.promote)
-    assert request.revert is not None, "the request has a source"
-    if request.revert.undo:
-        return await undo.plan_undo(host, request.revert.undo)
-    return await (plan_restore if request.revert.backup else plan_revert)(
-        host, request, request.revert
-    )
-
-
-def _skips_changed(host: Host, request: t.ChangeRequest) -> bool:
+def _skips_changed(host: Host, request: t.ChangeRequest, draft: Draft) -> bool:
     """Return whether a command restores all keys. In a whole store, some key is always changing."""
-    return host.may_split and request.all_keys and request.revert is not None
+    return host.may_split and request.all_keys and draft.is_past
 
 
 def _as_planned(
@@ -106,11 +74,11 @@ def _as_planned(
     seen = {each.key: each.revision for each in request.planned}
     changes = [each for each in draft.plan.changes if each.key in seen or each.subject in seen]
     changed = {c.subject for c in changes if seen.get(c.key, c.base_revision) != c.base_revision}
-    if changed and not _skips_changed(host, request):
+    if changed and not _skips_changed(host, request, draft):
         raise keys_changed(sorted(changed))
     response.skipped = sorted(changed)
     changes = [each for each in changes if each.subject not in changed]
-    if request.copy is not None and draft.guards is not None:
+    if draft.origins and draft.guards is not None:
         # A copy depends only on the selected keys and their sources.
         keys = {key for each in changes for key in (each.key, draft.origins.get(each.key))}
         draft = draft._replace(guards=[each for each in draft.guards if each.key in keys])
@@ -118,11 +86,9 @@ def _as_planned(
 
 
 async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Draft:
-    """Add the mark of each known layer that the plan empties. Moving a folder retires it."""
+    """Add the mark of each known layer that the plan empties."""
     plan = draft.plan
-    if request.copy is not None and request.copy.is_folder:
-        return draft
-    if all(each.value is not None for each in plan.changes):
+    if not draft.marks_layers or all(each.value is not None for each in plan.changes):
         return draft
     layers = await emptied_layers(host, KeyChanges.of_plan(plan.changes))
     if request.for_rollout or request.rollout is not None:
@@ -187,13 +153,14 @@ def _mask(change: t.PlannedKey) -> None:
 
 
 def _mask_exposed(
-    request: t.ChangeRequest, response: t.ChangeResponse, result: t.PolicyValidateResponse
+    request: t.ChangeRequest, findings: Sequence[t.Notice], response: t.ChangeResponse
 ) -> None:
     """Mask the values that would unmask a secret, because even a rejected plan is shown."""
     if request.unmask:
         return
-    response.unmasked_keys = result.unmasked_keys
-    exposed = set() if request.reveal else set(result.unmasked_keys)
+    unmasking = (each for each in findings if each.kind == NoticeKind.UNMASKS_SECRET)
+    response.unmasked_keys = [each.key for each in unmasking if each.key]
+    exposed = set() if request.reveal else set(response.unmasked_keys)
     for change in response.changes:
         if change.key in exposed:
             _mask(change)
@@ -205,107 +172,18 @@ async def _check(
     draft: Draft,
     whole: t.BatchRequest,
     response: t.ChangeResponse,
-) -> list[Sequence[PlannedChange]]:
+) -> Sequence[Sequence[PlannedChange]]:
     """Add the notices, reject a harmful plan, and return the transactions that it needs."""
-    plan, is_rollout = draft.plan, request.for_rollout or request.rollout is not None
-    writes = KeyChanges.of_plan(plan.value_changes)
-    if request.document or (request.keys and request.keys.split_file):
-        writes = replace(writes, document=plan.prefix)
-    is_comparison = request.keys is not None and request.keys.compare_only
-    if not is_comparison:
-        await host.check_ownership(writes)
-    reader = Reader(host.send, host.hidden_issuers)
-    response.notices += await objections_to(reader, writes)
-    response.notices += await inner_layer_notices(host, draft)
-    # The dry run has shown them.
-    if plan.changes and (request.dry_run or not request.planned):
-        response.notices += await notices_for(reader, writes)
-    response.notices += await reader_notices(
-        host, writes, partial(_mask_exposed, request, response)
-    )
-    if not is_comparison:
-        _check_rollouts(request, plan)
-    if not plan.changes:
-        return []
-    if request.keys is not None and plan.is_emptying and not request.keys.may_empty:
-        raise ChangeConflictError(
-            f"there are no keys to apply, and --prune would delete all {len(writes.deletes)}: "
-            f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended, or "
-            "empty a layer that is still read with 'kvstore edit --prefix'"
-        )
-    if is_rollout and draft.leases:
-        raise ChangeConflictError("a rollout cannot restore leases; omit --rollout")
-    if forbidden := await host.forbidden([change.key for change in plan.changes]):
-        error = ErrorKind.PERMISSION_DENIED.error()
-        error.hint = (
-            f"this change needs write permission on {some_keys(sorted(forbidden))}; root can "
-            "allow it with 'kvstore role grant-permission'"
-        )
-        raise error
-    batches = [plan.changes] if is_rollout else await _transactions(host, request, draft, whole)
-    response.transactions = len(batches)
-    warnings = map(escape_text, await check_schemas(host, draft))
-    response.notices += [t.Notice.warning(NoticeKind.REQUIRED_KEY, each) for each in warnings]
-    if not request.force:
-        check_inner_layers(request, response)
-    if draft.objection is not None:
-        raise copy_of(draft.objection)
-    if not (is_rollout or is_comparison):
-        _check_method(host, request, plan, response)
-    if not is_comparison:
-        check_gateway(request, response)
-    if not request.force:
-        check_unbroken(request, response)
-        if len(batches) > 1 and not (request.revert and request.revert.backup):
-            await check_atomic(host, request, [change.key for change in plan.changes], len(batches))
-    check_masked(request, response)
-    return batches
-
-
-def _check_rollouts(request: t.ChangeRequest, plan: Plan) -> None:
-    """Reject a plan for a whole prefix if a rollout would keep instances on other values."""
-    if request.copy or (request.revert and request.revert.undo):
-        return
-    # The start of a rollout makes its own checks.
-    if not (request.for_rollout and plan.changes and (request.keys or request.promote)):
-        plan.check_rollouts(any_key=request.no_rollouts or request.revert is not None)
-
-
-async def _transactions(
-    host: Host, request: t.ChangeRequest, draft: Draft, whole: t.BatchRequest
-) -> list[Sequence[PlannedChange]]:
-    changes = draft.plan.changes
-    error = await host.size_error(whole)
-    if error is None:
-        return [changes]
-    if request.revert is not None and request.revert.undo:
-        raise undo.too_large(request.revert.undo)
-    if request.copy is not None:
-        raise ChangeConflictError(
-            f"nothing was written: the keys do not fit in one revision ({error.message}); "
-            "repeat the command for each folder under the prefix"
-        )
-    if draft.guards is not None or not host.may_split:
-        raise error
-    return await writer.split(host, changes)
-
-
-def _check_method(
-    host: Host, request: t.ChangeRequest, plan: Plan, response: t.ChangeResponse
-) -> None:
-    """Reject a direct write as the store would, before the first of several transactions."""
-    checks: dict[str, Callable[[], None]] = {}
-    if not host.is_emergency:
-        checks[NoticeKind.ROLLOUT_REQUIRED] = plan.check_direct
-    if not host.has_message:
-        checks[NoticeKind.MESSAGE_REQUIRED] = partial(plan.check_message, "")
-    for kind, check in checks.items():
-        try:
-            check()
-        except KvError as error:
-            if not (request.dry_run and request.undecided):
-                raise
-            response.notices.append(t.Notice.warning(kind, error.message))
+    exemptions = draft.exemptions
+    if request.dry_run and request.undecided:
+        exemptions = {**UNDECIDED, **exemptions}
+    writes = KeyChanges.of_plan(draft.plan.value_changes)
+    change = Change(host, request, writes, whole, draft, exemptions)
+    findings = await run_checks(change)
+    response.transactions = len(change.transactions)
+    _mask_exposed(request, findings, response)
+    decide(change, findings, response)
+    return change.transactions
 
 
 async def _commit(
@@ -313,7 +191,7 @@ async def _commit(
     request: t.ChangeRequest,
     draft: Draft,
     whole: t.BatchRequest,
-    batches: list[Sequence[PlannedChange]],
+    batches: Sequence[Sequence[PlannedChange]],
     response: t.ChangeResponse,
 ) -> bool:
     """Write or roll out a checked plan. Return False if its keys have changed since."""
@@ -323,7 +201,7 @@ async def _commit(
         return True
     if request.dry_run:
         return True
-    if _skips_changed(host, request):
+    if _skips_changed(host, request, draft):
         skipped = set(response.skipped)
         response.revision = await writer.write_unchanged(host, batches, skipped)
         response.skipped = sorted(skipped)

@@ -87,10 +87,20 @@ class KeyOperations:
     ) -> int:
         """Delete all keys under a prefix."""
         deletion = op.delete_prefix(prefix, all_keys=all_keys)
-        if not force:
-            await self.check_txn([], [deletion], [])
         request = deletion.request_delete_range
         assert request is not None
+        if not force:
+            await check_neighbors(self._transport.invoke, request, force="force=True")
+            change = t.ChangeRequest(batch=t.BatchRequest(success=[deletion]), all_keys=all_keys)
+            try:
+                result = (await self._transport.invoke(calls.CHANGE, change)).result
+                assert result is not None, "a batch has a result"
+                deleted = result.responses[0].response_delete_range
+                assert deleted is not None, "the batch is a deletion"
+                return deleted.deleted
+            except KvError as error:
+                if not is_unknown_call(error):
+                    raise
         return (await self._transport.invoke(calls.DELETE_RANGE, request)).deleted
 
     async def check_txn(

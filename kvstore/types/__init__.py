@@ -126,6 +126,7 @@ from kvstore.types.changes import (
     SkippedPath,
     SourceKey,
 )
+from kvstore.types.checks import CheckRequest, CheckResponse
 from kvstore.types.cluster import (
     Member,
     MemberAddRequest,
@@ -589,6 +590,8 @@ __all__ = [
     "ChangeRequest",
     "ChangeResponse",
     "ChangedKey",
+    "CheckRequest",
+    "CheckResponse",
     "Child",
     "ChildrenRequest",
     "ChildrenResponse",

@@ -1,9 +1,10 @@
 """Messages for writing a whole document as one revision, with the hints of its keys."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from kvstore.types.base import Record
-from kvstore.types.kv import TxnRequest
+from kvstore.types.kv import RequestOp, TxnRequest
 
 FORMAT_WITH_HINTS: Final = 7
 """The state format that hints need."""
@@ -28,3 +29,13 @@ class BatchRequest(TxnRequest):
     """
 
     hints: list[KeyHint] = []
+
+
+def nested_operations(branch: list[RequestOp]) -> Iterator[RequestOp]:
+    """Yield the operations of a branch, and of both branches of its nested transactions."""
+    pending = [branch]
+    while pending:
+        for operation in pending.pop():
+            if (nested := operation.request_txn) is not None:
+                pending += [nested.success, nested.failure]
+            yield operation

@@ -206,6 +206,12 @@ CHANGE: Final = Rpc(
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
+CHECK: Final = Rpc(
+    "check", t.CheckRequest, t.CheckResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/Check", path="/config/check", rest=(),
+    access=Access.VALIDATE, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 CONFIG_EXPLAIN: Final = Rpc(
     "config_explain", t.ConfigExplainRequest, t.ConfigExplainResponse, Shape.UNARY,
     rpc="/kvstorepb.Documents/Explain", path="/config/explain", rest=(),

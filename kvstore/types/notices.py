@@ -47,16 +47,28 @@ class NoticeKind:
     ROLLOUT: Final = "rollout"
     UNMASKS_SECRET: Final = "unmasks_secret"  # noqa: S105 # a name
     """A secret gets a key that no policy masks. The engine rejects that without ``unmask``."""
+    # These findings have an error of their own, so they reach a caller only as a rejection.
+    DELETES_ALL: Final = "deletes_all"
+    DOUBTFUL_SOURCE: Final = "doubtful_source"
+    FORBIDDEN: Final = "forbidden"
+    LEASE_IN_ROLLOUT: Final = "lease_in_rollout"
+    OWNERSHIP: Final = "ownership"
+    PARTIAL_UPDATE: Final = "partial_update"
+    ROLLOUT_IN_PROGRESS: Final = "rollout_in_progress"
+    SOURCE: Final = "source"
+    TOO_LARGE: Final = "too_large"
+    VIOLATION: Final = "violation"
 
 
 class Notice(Record):
-    """One line of printable text about a change. Programs decide on its kind, never on its text.
+    """One finding about a change, in printable text. Programs decide on its kind, not its text.
 
     Attributes:
         level: ``warning``, ``note`` for an effect that may be intended, or ``info``.
         kind: One of ``NoticeKind``.
         text: The message, without the level.
-        key: For ``MISSED_FILE``, the key that holds the file whole. For ``CONFLICT``, its key.
+        key: For ``MISSED_FILE``, the key that holds the file whole. For ``CONFLICT``,
+            ``EMPTIED_LAYER`` and ``UNMASKS_SECRET``, the key that it is about.
     """
 
     level: str = ""

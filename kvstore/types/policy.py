@@ -6,7 +6,7 @@ from typing import Annotated, Final
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, since
 from kvstore.types.batch import KeyHint
 from kvstore.types.kv import DeleteRangeRequest, PutRequest
-from kvstore.util.prefixes import common_prefix
+from kvstore.types.prefixes import prefix_of_writes
 
 MASK: Final = b"********"
 """Shown instead of a secret value."""
@@ -228,30 +228,17 @@ class PolicyValidateRequest(Record):
     Attributes:
         whole: Also check the rules that span keys, on the state that the writes would produce.
         hints: The hints that the puts set, with their types and the slashes in their names.
-        types_only: Instead of validating the puts, warn if they do not have their keys' types,
-            make a stored file unreadable, or break a known reader of ``/v1/config``. A put with
-            ``ignore_value`` names a folder, and asks whether it holds such a file.
-        readers_only: Instead of validating the writes, warn about the readers that they break.
-        lists_broken: With either, the writes are not applied yet. List the readers whose documents
-            become unreadable in ``broken``, instead of in the warnings.
-        document: With ``lists_broken``, the prefix of the document that the writes come from.
     """
 
     puts: list[PutRequest] = []
     deletes: list[DeleteRangeRequest] = []
     whole: bool = False
     hints: list[KeyHint] = []
-    types_only: bool = False
-    readers_only: bool = False
-    lists_broken: bool = False
-    document: bytes = b""
 
     @property
     def common_prefix(self) -> bytes:
         """A prefix of all the keys that the writes may change."""
-        keys = [each.key for each in self.puts]
-        keys += (key for each in self.deletes for key in (each.key, each.range_end or each.key))
-        return common_prefix(keys)
+        return prefix_of_writes(self.puts, self.deletes)
 
 
 class PolicyValidateResponse(Record):
@@ -259,19 +246,9 @@ class PolicyValidateResponse(Record):
 
     Attributes:
         more: Whether there are more violations than listed.
-        broken: With ``lists_broken``, a line for each document that a reader can no longer read.
-        mistyped: With ``lists_broken``, a line for each put that would make a typed key a string.
-        hints: With ``lists_broken``, the types that the puts should record for their keys.
-        unmasked: With ``lists_broken``, lines about the secrets that get keys without a policy.
-        unmasked_keys: All the keys that ``unmasked`` is about.
     """
 
     header: ResponseHeader | None = None
     violations: list[Violation] = []
     more: bool = False
     warnings: list[str] = []
-    broken: list[str] = []
-    mistyped: list[str] = []
-    hints: list[KeyHint] = []
-    unmasked: list[str] = []
-    unmasked_keys: list[bytes] = []

@@ -1,10 +1,12 @@
 """The prefixes that gateways read, and the rules that keep a change to its own prefix."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from kvstore.errors import ErrorKind
 from kvstore.types.base import OPEN_END
-from kvstore.types.kv import DeleteRangeRequest, RequestOp
+from kvstore.types.kv import DeleteRangeRequest, PutRequest, RequestOp
+from kvstore.util.prefixes import common_prefix
 
 SERVICES: Final = b"services/"
 ROUTES: Final = b"gateway/routes/"
@@ -29,6 +31,13 @@ def prefix_end(prefix: bytes) -> bytes:
     """Return the range end for a prefix: drop trailing 0xff bytes and increment the last byte."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else OPEN_END
+
+
+def prefix_of_writes(puts: Sequence[PutRequest], deletes: Sequence[DeleteRangeRequest]) -> bytes:
+    """Return a prefix of all the keys that some writes may change."""
+    keys = [each.key for each in puts]
+    keys += (key for each in deletes for key in (each.key, each.range_end or each.key))
+    return common_prefix(keys)
 
 
 def gateway_part(delete: DeleteRangeRequest) -> DeleteRangeRequest | None:

@@ -10,7 +10,18 @@ from tests.compatibility.surface import surface
 pytestmark = pytest.mark.e2e
 
 DOCUMENTED = Path(__file__).with_name("documented_names.txt")
-REMOVED: dict[str, str] = {}
+_ONE_CALL = "POST /v3/config/check returns each finding with its kind"
+REMOVED: dict[str, str] = {
+    "field PolicyValidateRequest.types_only": _ONE_CALL,
+    "field PolicyValidateRequest.readers_only": _ONE_CALL,
+    "field PolicyValidateRequest.lists_broken": _ONE_CALL,
+    "field PolicyValidateRequest.document": _ONE_CALL,
+    "field PolicyValidateResponse.broken": _ONE_CALL,
+    "field PolicyValidateResponse.mistyped": _ONE_CALL,
+    "field PolicyValidateResponse.hints": _ONE_CALL,
+    "field PolicyValidateResponse.unmasked": _ONE_CALL,
+    "field PolicyValidateResponse.unmasked_keys": _ONE_CALL,
+}
 """Each name that was removed or changed on purpose, and what users gain from that."""
 
 

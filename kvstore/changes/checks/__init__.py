@@ -1,1 +1,6 @@
-"""The checks of a change."""
+"""The checks that every change passes, whatever its source.
+
+A check (``check.py``) only yields findings. ``table.py`` lists the checks in order, and says what
+each kind of finding means. ``pipeline.py`` runs them, and decides. The checks that need a member's
+memory run there (``member/rpc/checks/``), and ``readers.py`` calls them.
+"""

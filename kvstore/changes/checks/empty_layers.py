@@ -14,6 +14,7 @@ from kvstore.client import UnreachableError, prefix_end
 from kvstore.errors import KvError
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes
+lazy from kvstore.documents.required_layers import has_keys
 
 MARKERS_MAX: Final = 256
 """How many leftover type markers an emptied layer may have."""
@@ -65,9 +66,6 @@ def marked_layers(response: t.ChangeResponse) -> list[bytes]:
 
 async def _is_emptied(reader: Reader, layer: bytes, deleted: set[bytes]) -> bool:
     """Return whether deleting some keys removes a property, and leaves a layer without keys."""
-    # Imported lazily, so that `kvstore put` starts quickly with etcd too.
-    from kvstore.documents.required_layers import has_keys
-
     request = t.RangeRequest(layer, prefix_end(layer), count_only=True)
     if (await reader.read(request, t.RangeResponse)).count > len(deleted) + MARKERS_MAX:
         return False

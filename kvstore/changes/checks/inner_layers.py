@@ -5,38 +5,33 @@ With ``--prefix config/$UNSET``, one service's file would otherwise delete all t
 
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Sequence
+from typing import Final
 
 from kvstore import types as t
+from kvstore.changes.checks.check import Change, Check
 from kvstore.changes.checks.readers import known_readers
-from kvstore.changes.consequences.reader import Reader, checked
-from kvstore.changes.draft import Draft
-from kvstore.changes.errors import conflict, how_to_force, some_keys
-from kvstore.changes.host import Host
-from kvstore.errors import ErrorKind
-from kvstore.types import NoticeKind
+from kvstore.changes.checks.rule import Wording
 from kvstore.util.quoting import escape_bytes
 
 
-async def inner_layer_notices(host: Host, draft: Draft) -> list[t.Notice]:
-    """Name each known reader's layer that a prune empties, although its source does not name it."""
-    question = "whether this empties a reader's layer"
-    return await checked(NoticeKind.EMPTIED_LAYER, question, _emptied(host, draft))
+def _prunes(change: Change) -> bool:
+    return change.draft is not None and change.draft.named is not None
 
 
-async def _emptied(host: Host, draft: Draft) -> AsyncIterator[t.Notice]:
+async def _emptied(change: Change) -> AsyncIterator[t.Notice]:
+    """Name each layer that a prune empties, although its source does not name it."""
+    draft = change.planned
     prefix, changes = draft.plan.prefix, draft.plan.changes
     deleted = sorted(each.key for each in changes if each.value is None and not each.is_marker)
-    if draft.named is None or not deleted:
+    if not deleted:
         return
-    readers = await known_readers(Reader(host.send), prefix)
+    readers = await known_readers(change.reader, prefix)
     layers = {it for each in readers for it in each.prefixes if it.startswith(prefix)} - {prefix}
-    named = sorted(prefix + name for name in draft.named) if layers else []
+    named = sorted(prefix + name for name in draft.named or ()) if layers else []
     for layer in sorted(layers):
         if _has_key(deleted, layer) and not _has_key(named, layer):
             text = f"this empties {escape_bytes(layer)}, which a known reader uses as a layer"
-            notice = t.Notice.warning(NoticeKind.EMPTIED_LAYER, text)
-            notice.key = layer
-            yield notice
+            yield t.Notice("warning", t.NoticeKind.EMPTIED_LAYER, text, layer)
 
 
 def _has_key(sorted_keys: Sequence[bytes], layer: bytes) -> bool:
@@ -44,12 +39,10 @@ def _has_key(sorted_keys: Sequence[bytes], layer: bytes) -> bool:
     return position < len(sorted_keys) and sorted_keys[position].startswith(layer)
 
 
-def check_inner_layers(request: t.ChangeRequest, response: t.ChangeResponse) -> None:
-    """Reject a plan that has such notices. They stay, so that a client can look for evidence."""
-    if layers := [each.key for each in response.notices if each.kind == NoticeKind.EMPTIED_LAYER]:
-        raise conflict(
-            ErrorKind.EMPTIES_LAYER,
-            f"the source has no keys for {some_keys(layers)}. Nothing was written; check the "
-            f"prefix '{escape_bytes(response.prefix)}'. If it is right, delete those keys "
-            f"first, or {how_to_force(request)}",
-        )
+CHECK: Final = Check(_emptied, _prunes, "whether this empties a reader's layer")
+WORDING: Final = Wording(
+    "the source has no keys for {keys}. Nothing was written; check the prefix '{prefix}'. If it is "
+    "right, delete those keys first, or {override}",
+    # A client may have evidence that the layers were removed on purpose.
+    shown=slice(None),
+)

@@ -11,7 +11,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.keys import key_warnings, lease_warnings, subsystem_objections
+from kvstore.changes.consequences.keys import key_warnings, lease_warnings
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
 from kvstore.types.prefixes import ISSUERS, ROUTES
@@ -21,12 +21,13 @@ lazy from kvstore.changes.consequences.cluster import cluster_warnings
 lazy from kvstore.changes.consequences.gateway import compaction_warnings, route_plan
 
 __all__ = [
+    "WARNINGS_MAX",
     "Action",
     "KeyChanges",
     "Reader",
     "notices_for",
-    "objections_to",
     "summary_of",
+    "truncation",
 ]
 
 type Action = KeyChanges | t.Record
@@ -42,20 +43,17 @@ async def notices_for(reader: Reader, action: Action) -> list[t.Notice]:
     Raises:
         KvError: No member is reachable, or the caller is not authenticated.
     """
-    return _first(await _warnings(reader, action))
-
-
-async def objections_to(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
-    """Return the notices for which the engine rejects a change. Raises as ``notices_for`` does."""
-    return _first(await subsystem_objections(reader, changes))
-
-
-def _first(notices: list[t.Notice]) -> list[t.Notice]:
+    notices = await _warnings(reader, action)
     if len(notices) <= WARNINGS_MAX:
         return notices
-    level = notices[0].level
-    text = f"only the first {WARNINGS_MAX} {level}s are shown"
-    return [*notices[:WARNINGS_MAX], t.Notice(level, t.NoticeKind.TRUNCATED, text)]
+    return [*notices[:WARNINGS_MAX], truncation(notices[0].level)]
+
+
+def truncation(level: str) -> t.Notice:
+    """Return the notice that follows the first ``WARNINGS_MAX``."""
+    return t.Notice(
+        level, t.NoticeKind.TRUNCATED, f"only the first {WARNINGS_MAX} {level}s are shown"
+    )
 
 
 async def _warnings(reader: Reader, action: Action) -> list[t.Notice]:

@@ -17,17 +17,12 @@ class KeyChanges(msgspec.Struct, frozen=True):
     """Writes and deletions that take effect together. A rename is one of each.
 
     Attributes:
-        is_planned: Whether they come from a file or a bulk action. The readers of plain puts are
-            checked together with their types instead.
         hints: The hints that the puts set.
-        document: The prefix of the document that they come from, if any.
     """
 
     puts: list[t.PutRequest] = []
     deletes: list[t.DeleteRangeRequest] = []
-    is_planned: bool = False
     hints: list[t.KeyHint] = []
-    document: bytes = b""
 
     @classmethod
     def of(cls, values: Iterable[tuple[bytes, bytes | None]]) -> KeyChanges:
@@ -58,7 +53,7 @@ class KeyChanges(msgspec.Struct, frozen=True):
         """Return the changes that the planner has computed."""
         values = cls.of((change.key, change.value) for change in changes)
         hints = [t.KeyHint(each.key, each.hint) for each in changes if each.hint is not None]
-        return cls(values.puts, values.deletes, is_planned=True, hints=hints)
+        return cls(values.puts, values.deletes, hints)
 
     def deleted_under(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the start and exclusive end of each deletion's part under a non-empty prefix."""

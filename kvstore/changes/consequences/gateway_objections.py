@@ -22,7 +22,7 @@ from kvstore.changes.consequences.gateway_documents import (
     written_routes,
 )
 from kvstore.changes.consequences.reader import Reader
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
 from kvstore.routes.callers.headers import is_claim_header
 from kvstore.routes.callers.issuers import read_issuer
@@ -48,9 +48,12 @@ _INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
 _UNINTENDED: Final = t.NoticeKind.UNINTENDED_ACCESS
 
 
-async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
-    """Return the objections to changing keys under ``gateway/``, and the checks that failed."""
-    notices = []
+async def document_objections(reader: Reader, changes: KeyChanges) -> AsyncIterator[t.Notice]:
+    """Yield the objections to changing keys under ``gateway/``.
+
+    Raises:
+        KvError: A check failed. Only a missing permission is a warning instead.
+    """
     for kind, question, check, needs in (
         (_INVALID, "whether the documents are valid", _invalid_documents, ""),
         (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
@@ -67,18 +70,13 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> list[t.Not
     ):
         try:
             async for text in check(reader, changes):
-                notices.append(t.Notice.warning(kind, escape_text(text)))  # noqa: PERF401 - it may fail later
+                yield t.Notice.warning(kind, escape_text(text))
         except KvError as error:
-            # Only a missing permission lets a change pass unchecked.
-            if error.code is Code.RESOURCE_EXHAUSTED:
-                text = f"cannot check {question}: {escape_text(error.message)}"
-                notices.append(t.Notice.warning(_UNINTENDED, text))
-            elif not ErrorKind.PERMISSION_DENIED.matches(error):
+            if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
-            elif needs:
+            if needs:
                 text = f"cannot check {question} without permission to read {needs}"
-                notices.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
-    return notices
+                yield t.Notice.warning(t.NoticeKind.UNCHECKED, text)
 
 
 async def _invalid_documents(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

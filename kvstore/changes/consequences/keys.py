@@ -46,7 +46,7 @@ async def _revoked(reader: Reader, lease_id: int) -> AsyncIterator[str | t.Notic
     keys = await _leased_keys(reader, lease_id)
     changes = KeyChanges.of((key, None) for key in keys)
     # Revoking a lease is etcd's call, which nothing rejects.
-    objections = await subsystem_objections(reader, changes)
+    objections = [each async for each in subsystem_objections(reader, changes)]
     for notice in objections + await _subsystem_warnings(reader, changes):
         yield notice
     for warning in _released([key for key in keys if _is_lock(key, lease_id)]):
@@ -59,11 +59,11 @@ async def _leased_keys(reader: Reader, lease_id: int) -> list[bytes]:
     return sorted((await reader.read(request, t.LeaseTimeToLiveResponse)).keys)
 
 
-async def subsystem_objections(reader: Reader, changes: KeyChanges) -> list[t.Notice]:
-    """Return the objections to changing the gateway's documents."""
-    if not any(map(changes.touches, _GATEWAY_DOCUMENTS)):
-        return []
-    return await document_objections(reader, changes)
+async def subsystem_objections(reader: Reader, changes: KeyChanges) -> AsyncIterator[t.Notice]:
+    """Yield the objections to changing the gateway's documents."""
+    if any(map(changes.touches, _GATEWAY_DOCUMENTS)):
+        async for each in document_objections(reader, changes):
+            yield each
 
 
 async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notice]:

@@ -8,10 +8,10 @@ import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from kvstore.changes.checks.unmasked import unmasked_warnings
 from kvstore.changes.errors import conflict, how_to_force
 from kvstore.changes.folders.tree import SETTINGS, is_key_file
 from kvstore.changes.policies import Policies
+from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ErrorKind, KvError

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import ChangeConflictError, conflict, how_to_unmask, some_keys
+from kvstore.changes.exemptions import BESIDE_ROLLOUTS
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
@@ -68,7 +69,25 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     plan = Plan.of_named(sources.revision, changes, notices, policies, activity)
     origins = {new: old for old, new in listed.items()}
     # As with a deletion, a required key that is missing afterward gets only a warning.
-    return Draft(plan, guards=guards, leases=leases, origins=origins, checks_whole=False)
+    return Draft(
+        plan,
+        guards=guards,
+        leases=leases,
+        origins=origins,
+        checks_whole=False,
+        exemptions=BESIDE_ROLLOUTS,
+        too_large=_too_large,
+        # Moving a folder retires it.
+        marks_layers=not copy.is_folder,
+    )
+
+
+def _too_large(error: KvError) -> KvError:
+    return ChangeConflictError(
+        f"nothing was written: the keys do not fit in one revision ({error.message}); "
+        "repeat the command for each folder under the prefix",
+        ErrorKind.TOO_LARGE_TO_COMMIT,
+    )
 
 
 async def _read_folder(host: Host, prefix: bytes) -> Listing:

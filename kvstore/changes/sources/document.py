@@ -171,7 +171,9 @@ def plan_write(
     guards = _guards(prefix, listing, result, only_named=is_loose)
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
     names = [*(leaf.name for leaf in body.leaves), *source.values, *removed] if prune else None
-    return Draft(plan, listing, guards, lines=lines, objection=objection, named=names)
+    return Draft(
+        plan, listing, guards, lines=lines, objection=objection, named=names, is_document=True
+    )
 
 
 def _removed_names(

@@ -6,6 +6,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, how_to_force
+from kvstore.changes.exemptions import COMPARISON, of_desired_state
 from kvstore.changes.folders.file_warnings import (
     folder_warnings,
     missed_file_key,
@@ -67,13 +68,18 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     if key := missed_file_key(source, listing.items, layers):
         notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
         notices[-1].key = key
-    objection = (
-        None if request.force or keys.compare_only else _missing_slash(request, source, listing)
+    doubt = _missing_slash(request, source, listing)
+    if key and not doubt:
+        doubt = split_file_objection(request, key, listing.items, layers)
+    return Draft(
+        plan._replace(notices=notices),
+        listing,
+        doubt=doubt,
+        named=[*source.values, *source.removed] if prune else None,
+        exemptions=COMPARISON if keys.compare_only else of_desired_state(request, plan.changes),
+        is_document=bool(keys.split_file),
+        may_empty=keys.may_empty,
     )
-    if key and not (objection or request.force or keys.compare_only):
-        objection = split_file_objection(request, key, listing.items, layers)
-    named = [*source.values, *source.removed] if prune else None
-    return Draft(plan._replace(notices=notices), listing, objection=objection, named=named)
 
 
 def _missing_slash(

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, some_keys
+from kvstore.changes.exemptions import of_desired_state
 from kvstore.changes.host import Host
 from kvstore.changes.layout import is_own_layer, local_layer, secrets_layer
 from kvstore.changes.plan import Plan
@@ -104,7 +105,7 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
     notices = [*_notices(origin, prefix, skipped), *result.notices]
     result = result._replace(notices=notices)
     plan = Plan.of(prefix, listing.revision, result, policies, activity, prune=True)
-    return Draft(plan, named=values.keys())
+    return Draft(plan, named=values.keys(), exemptions=of_desired_state(request, plan.changes))
 
 
 def _check_folders(source: bytes, target: bytes) -> None:

@@ -6,15 +6,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import masking_advice
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, some_keys
+from kvstore.changes.exemptions import EARLIER_STATE, Exemption
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing, read_state
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.undo import restoring
+from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.placeholders import is_placeholder
@@ -86,11 +87,14 @@ async def plan_revert(host: Host, request: t.ChangeRequest, source: t.RevertSour
         policies,
         kept_secrets=sorted(kept),
     )
-    return Draft(
-        plan.accounting_for(activity),
-        checks_whole=not request.force,
-        restored_revision=state.revision,
-    )
+    return _draft(request, plan.accounting_for(activity))._replace(restored_revision=state.revision)
+
+
+def _draft(request: t.ChangeRequest, plan: Plan) -> Draft:
+    """Declare the plan of an earlier state. With ``force``, it skips the rules that span keys."""
+    forceable = {} if request.force else {t.NoticeKind.VIOLATION: Exemption.FORCE}
+    exemptions = EARLIER_STATE | forceable
+    return Draft(plan, checks_whole=not request.force, exemptions=exemptions, is_past=True)
 
 
 def _is_present_secret(change: PlannedChange, prefix: bytes, policies: Policies) -> bool:
@@ -150,10 +154,13 @@ async def plan_restore(host: Host, request: t.ChangeRequest, source: t.RevertSou
     changes = [each for each in differences if each.key not in leased]
     if skipped := [each.key for each in differences if each.key in leased]:
         notices.append(_info(f"skipping keys that have or had a lease: {some_keys(skipped)}"))
-    objection = None if request.force else _exposure(changes, saved_policies, policies)
+    doubt = _exposure(changes, saved_policies, policies)
     policies = Policies(policies, also_masking=saved_policies)
     plan = Plan(prefix, current.revision, changes, (), False, notices, policies)
-    return Draft(plan.accounting_for(activity), checks_whole=not request.force, objection=objection)
+    draft = _draft(request, plan.accounting_for(activity))
+    # After a loss, half of the keys are better than none.
+    exemptions = {**draft.exemptions, t.NoticeKind.PARTIAL_UPDATE: Exemption.IGNORE}
+    return draft._replace(doubt=doubt, exemptions=exemptions)
 
 
 def _with_markers_as_hints(saved: Listing, current: Listing) -> Listing:

@@ -3,6 +3,7 @@
 from kvstore import types as t
 from kvstore.changes.draft import Draft
 from kvstore.changes.errors import conflict, is_too_large, some_keys
+from kvstore.changes.exemptions import BESIDE_ROLLOUTS, EARLIER_STATE
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
@@ -56,7 +57,14 @@ async def plan_undo(host: Host, revision: int) -> Draft:
     policies = await Policies.for_keys(host.send, keys)
     plan = Plan.of_named(stored.header.revision, changes, [], policies, activity)
     guards = [change.condition() for change in changes]
-    return Draft(plan, guards=guards, leases=leases, checks_whole=False)
+    return Draft(
+        plan,
+        guards=guards,
+        leases=leases,
+        checks_whole=False,
+        exemptions=EARLIER_STATE | BESIDE_ROLLOUTS,
+        too_large=lambda _: too_large(revision),
+    )
 
 
 def too_large(revision: int) -> KvError:

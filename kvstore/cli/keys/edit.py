@@ -23,7 +23,6 @@ from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
     edit_until,
-    is_correctable,
     report,
     report_unchanged,
 )
@@ -34,6 +33,7 @@ from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.types import BatchRequest, KeyHint
 from kvstore.util.quoting import escape_line
+lazy from kvstore.changes.checks.table import is_correctable
 lazy from kvstore.cli.keys.edit_prefix import PrefixEditing
 lazy from kvstore.cli.rollout.command import roll_out
 lazy from kvstore.cli.rollout.single_key import roll_out_key

@@ -18,7 +18,6 @@ from kvstore.cli.keys.edit_session import (
     EditSession,
     confirm_retry,
     edit_until,
-    is_correctable,
     report,
     report_unchanged,
 )
@@ -32,6 +31,7 @@ from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.gitops.document_file import document_text
 from kvstore.tools.gitops.past import read_listing
 from kvstore.util.text_encoding import decode_text
+lazy from kvstore.changes.checks.table import is_correctable
 
 ATTEMPTS_MAX: Final = 8
 """How often to save again after concurrent writes that do not show in the text."""

@@ -17,14 +17,6 @@ from kvstore.util.quoting import command
 QUICK_SECONDS: Final = 1.0
 """An editor that exits this quickly may have left a window open."""
 DIFFERENCE_LINES_MAX: Final = 40
-_CORRECTABLE: Final = (
-    ErrorKind.POLICY_VIOLATION,
-    ErrorKind.BREAKS_READER,
-    ErrorKind.WRONG_TYPE,
-    ErrorKind.UNMASKS_SECRET,
-    ErrorKind.INVALID_GATEWAY_DOCUMENT,
-    ErrorKind.UNINTENDED_ACCESS,
-)
 
 
 class EditSession:
@@ -102,11 +94,6 @@ def report_unchanged(seconds: float) -> None:
             "if the editor is still open, it needs an option to wait until the file is "
             "closed, such as EDITOR='code --wait'"
         )
-
-
-def is_correctable(error: KvError) -> bool:
-    """Check whether another edit of the text can get past an error."""
-    return any(kind.matches(error) for kind in _CORRECTABLE)
 
 
 def confirm_retry(reason: str) -> None:

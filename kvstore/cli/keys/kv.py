@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 import kvstore.types as t
-from kvstore.changes.checks.unmasked import describe_neighbors, masking_advice
 from kvstore.changes.client import run_change
 from kvstore.changes.permissions import describe_range
 from kvstore.changes.policies import Policies
+from kvstore.changes.unmasked import describe_neighbors, masking_advice
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,

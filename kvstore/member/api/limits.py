@@ -12,6 +12,7 @@ ENVELOPE_BYTES: Final = 512 * KIB
 DOCUMENT_CALLS: Final = (
     calls.BATCH,
     calls.CHANGE,
+    calls.CHECK,
     calls.POLICY_VALIDATE,
     calls.ROLLOUT_START,
     calls.ROLLOUT_STATUS,

@@ -8,6 +8,7 @@ from kvstore.member.node.sliced_task import DeliveryQueue
 from kvstore.member.rpc.access import AccessHandlers
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.handlers import CheckHandlers
 from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.cluster import ClusterHandlers
 from kvstore.member.rpc.credentials.authorization import Authorizer
@@ -62,6 +63,7 @@ class ServiceHandlers(NamedTuple):
     kv: KvHandlers
     search: SearchHandlers
     history: HistoryHandlers
+    checks: CheckHandlers
     policies: PolicyHandlers
     rollouts: RolloutHandlers
     documents: Documents
@@ -127,8 +129,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     )
     reports = ReportIndex(access, node.hub, layers, tasks)
     instance_readers = InstanceReaders(access, reports)
-    readers = ReaderHandlers(access, registry, instance_readers, documents, tasks)
-    policies = PolicyHandlers(backend, checker, tasks, readers, layers)
+    readers = ReaderHandlers(access, registry, instance_readers, tasks)
+    checks = CheckHandlers(access, documents, checker, tasks, layers, readers.under)
+    policies = PolicyHandlers(backend, checker, tasks, checks)
     kv = KvHandlers(
         backend,
         node.maintenance.alarms,
@@ -145,7 +148,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     instance_tasks = Tasks(tasks.deliveries)
     control = RolloutControl(access, kv, policies, reports, statuses.states)
     reads = DocumentReadHandlers(
-        access, node.hub, watch, instance_tasks, policies.view_violations, control.end_conflicted
+        access, node.hub, watch, instance_tasks, checks.view_violations, control.end_conflicted
     )
     rollouts = RolloutHandlers(access, reads.views, reports, control, instance_tasks)
     # The hooks run in reverse order, so polls end before their tasks are awaited.
@@ -161,13 +164,14 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         kv,
         SearchHandlers(backend),
         HistoryHandlers(backend),
+        checks,
         policies,
         rollouts,
         documents,
         reads,
         # Its own thread, so that a large file does not delay the validation of other writes.
         DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks, reports),
-        ExplainHandlers(access, documents, instance_readers, policies.view_violations, tasks),
+        ExplainHandlers(access, documents, instance_readers, checks.view_violations, tasks),
         readers,
         watch,
         lease,

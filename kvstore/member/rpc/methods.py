@@ -42,6 +42,7 @@ class RpcMethods:
 
         self.config_apply = partial(handlers.document_edits.config_apply, self)
         self.change = partial(handlers.document_edits.change, self)
+        self.check = handlers.checks.check
         self.config_explain = handlers.explanations.config_explain
         self.config_readers = handlers.readers.config_readers
         self.forget_readers = handlers.readers.forget_readers

@@ -54,7 +54,8 @@ class Service(RpcMethods):
         # These are not RPCs, so interceptors do not see them.
         self.header, self.now = backend.header, backend.view.now
         self.authorizer, self.issuers = backend.authorizer, backend.authorizer.issuers
-        self.types = handlers.policies.types
+        self.types = handlers.checks.types
+        self.gate = handlers.checks.gate
         self.lanes = handlers.scheduler.lanes
         self.sending = handlers.scheduler.sending
         self.health = handlers.health.health

@@ -33,6 +33,7 @@ from kvstore.types import (
     AuthRoleGetRequest,
     AuthUserGetRequest,
     CampaignRequest,
+    CheckRequest,
     ChildrenRequest,
     ConfigExplainRequest,
     ConfigReadersRequest,
@@ -308,12 +309,14 @@ def _filtered(auth: AuthStore, identity: Identity, _: Record, __: LeaseKeys) -> 
 
 
 def _policy_validate(
-    auth: AuthStore, identity: Identity, request: PolicyValidateRequest, _: LeaseKeys
+    auth: AuthStore, identity: Identity, request: PolicyValidateRequest | CheckRequest, _: LeaseKeys
 ) -> None:
     # Nothing is written, so either permission is enough.
     access = _access(auth, identity)
     if access is not None:
         ranges = [(put.key, b"") for put in request.puts]
+        if isinstance(request, CheckRequest):
+            ranges += [(folder, b"") for folder in request.folders]
         for area in ranges + [(delete.key, delete.range_end) for delete in request.deletes]:
             _require(access.write.covers(*area) or access.read.covers(*area))
 

@@ -7,7 +7,7 @@ from kvstore.client import Client, Store
 from kvstore.documents.keys import possible_prefixes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.models import Problem, warning
-from kvstore.types import SYSTEM_PREFIX, PolicyValidateRequest, PutRequest, SearchPlace, calls
+from kvstore.types import SYSTEM_PREFIX, CheckRequest, SearchPlace, calls
 from kvstore.types.readers import FAILING_SECONDS, ConfigReader
 from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
 
@@ -78,11 +78,9 @@ def _folders(keys: Iterable[bytes]) -> list[bytes]:
 
 def _problems_of(client: Client, folders: Sequence[bytes]) -> list[str]:
     """Ask a member about some folders, skipping those that the user may not read."""
-    puts = [PutRequest(folder, ignore_value=True) for folder in folders]
     try:
-        return client.call(
-            calls.POLICY_VALIDATE, PolicyValidateRequest(puts, types_only=True)
-        ).warnings
+        findings = client.call(calls.CHECK, CheckRequest(folders=list(folders))).findings
+        return [each.text for each in findings]
     except KvError as error:
         if not ErrorKind.PERMISSION_DENIED.matches(error):
             raise

@@ -24,6 +24,7 @@ from tests.e2e.monitoring.site import Site
 from tests.e2e.processes import Program
 from tests.e2e.prometheus import needs_prometheus
 from tests.e2e.versions import Versions, run
+from tests.support.findings import texts
 
 pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
@@ -53,8 +54,8 @@ def read_once(site: Site) -> None:
 def warns_about_the_reader(site: Site) -> bool:
     puts = [t.PutRequest(b"shop/path", b"/")]
     with site.client() as client:
-        check = client.call(calls.POLICY_VALIDATE, t.PolicyValidateRequest(puts, readers_only=True))
-    return any("protected variable PATH" in each for each in check.warnings)
+        check = client.call(calls.CHECK, t.CheckRequest(puts, is_planned=True))
+    return any("protected variable PATH" in each for each in texts(check))
 
 
 def take_backup(site: Site) -> None:

@@ -92,9 +92,7 @@ def fake(monkeypatch):
     monkeypatch.setattr(global_options, "Client", Fake)
     # Canned responses have no state from which to compute warnings.
     monkeypatch.setattr("kvstore.changes.consequences._warnings", AsyncMock(return_value=[]))
-    monkeypatch.setattr(
-        "kvstore.changes.consequences.subsystem_objections", AsyncMock(return_value=[])
-    )
+    monkeypatch.setattr("kvstore.changes.consequences.keys._GATEWAY_DOCUMENTS", ())
     for name in CLIENT_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return Fake

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from kvstore.changes import planned
+from kvstore.changes.checks.pipeline import run_checks
 from kvstore.changes.client import ClientHost
 from kvstore.changes.writer import ATTEMPTS_MAX
 from kvstore.cli.backup import source
@@ -230,12 +231,13 @@ def test_revert_of_a_prefix_plans_again_after_a_concurrent_write(db, run, monkey
     back_up_values({b"app/a": b"saved", b"app/b": b"saved"})
     keys = [b"app/a"]
 
-    async def interfere(host, *_):
+    async def interfere(change):
+        findings = await run_checks(change)
         if keys:
-            await host.send(calls.PUT, PutRequest(keys.pop(), b"busy"))
-        return []
+            await change.host.send(calls.PUT, PutRequest(keys.pop(), b"busy"))
+        return findings
 
-    monkeypatch.setattr(planned, "reader_notices", interfere)
+    monkeypatch.setattr(planned, "run_checks", interfere)
     assert b"changed app/a\n" in run(*REVERT)[1]
     assert state(db) == {b"app/a": (b"saved", ""), b"app/b": (b"saved", "")}
 

@@ -3,6 +3,7 @@
 import pytest
 
 from kvstore.changes import planned
+from kvstore.changes.checks.pipeline import run_checks
 from kvstore.client import op
 from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.types import Policy, PutRequest, calls
@@ -41,11 +42,12 @@ def test_later_change_stops_the_revert_until_it_is_reverted(run, db, revision, k
 
 
 def test_concurrent_change_stops_the_revert(run, db, revision, monkeypatch):
-    async def interfere(host, *_):
-        await host.send(calls.PUT, PutRequest(b"deleted", b"x"))
-        return []
+    async def interfere(change):
+        findings = await run_checks(change)
+        await change.host.send(calls.PUT, PutRequest(b"deleted", b"x"))
+        return findings
 
-    monkeypatch.setattr(planned, "reader_notices", interfere)
+    monkeypatch.setattr(planned, "run_checks", interfere)
     assert "deleted changed since then" in run("revert", revision)[2]
     assert db.get("changed").text == "new"
 

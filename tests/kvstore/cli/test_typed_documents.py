@@ -7,6 +7,7 @@ from kvstore.client import Client
 from kvstore.errors import KvError
 from kvstore.types import calls
 from tests.kvstore.cli.support import set_policy
+from tests.support.findings import texts
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -43,8 +44,8 @@ def test_put_does_not_warn_if_the_type_is_clear_or_the_document_has_none(run, db
 def test_chosen_type_is_checked_instead(db, hint, count):
     db.apply("app/", SHOP)
     puts, hints = [t.PutRequest(b"app/new", b"false")], [t.KeyHint(b"app/new", hint)]
-    request = t.PolicyValidateRequest(puts, hints=hints, types_only=True)
-    assert len(Client.of(db.transport).call(calls.POLICY_VALIDATE, request).warnings) == count
+    request = t.CheckRequest(puts, hints=hints)
+    assert len(texts(Client.of(db.transport).call(calls.CHECK, request))) == count
 
 
 def test_flag_added_to_a_document_export_is_a_boolean(run, db, tmp_path):

@@ -157,7 +157,7 @@ def test_other_new_keys_stay_plain_puts(site):
     serve_sections(site)
     site.db.put("unread/port", "80")
     for key in (b"shop/db/name", b"shop/d", b"shop/ports/http", b"unread/port/http"):
-        assert not site.server.service.types.is_checked(key, b"x")
+        assert not site.server.service.gate.checks_put(key, b"x")
 
 
 @rows(BREAKING, REVERTING, DELETING, NESTING)
@@ -201,7 +201,7 @@ def test_put_over_an_untyped_key_is_checked_only_in_an_overriding_layer(site):
     schema = json.dumps({"properties": {"port": {"type": "integer"}}})
     site.client.policy_set(t.Policy(b"base/", schema=schema))
     site.rest("GET", READ)
-    assert not site.server.service.types.is_checked(b"base/port", b"many")
+    assert not site.server.service.gate.checks_put(b"base/port", b"many")
     with pytest.raises(RejectedError, match=NAMED):
         site.rest("PUT", "/v1/kv/shop/port", "many")
 

@@ -29,8 +29,11 @@ def write_checked(
         write = first.request_put or first.request_delete_range
     if not isinstance(write, t.PutRequest | t.DeleteRangeRequest):
         return plain(request, caller, reply)
-    value = write.value if isinstance(write, t.PutRequest) else None
-    if not service.types.is_checked(write.key, value):
+    if isinstance(write, t.PutRequest):
+        is_checked = service.gate.checks_put(write.key, write.value)
+    else:
+        is_checked = service.gate.checks_deletion((write.key,))
+    if not is_checked:
         return plain(request, caller, reply)
 
     def done(outcome: t.ChangeResponse | KvError) -> None:

@@ -1,4 +1,4 @@
-"""Writes that go through the engine, as ``TypeCheck.is_checked`` decides."""
+"""Writes that go through the engine, as the member's ``Gate`` decides."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,7 +6,6 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Outcome, PendingCall, Reply
 from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.rpc.checks.type_check import WARNINGS_MAX
@@ -54,26 +53,6 @@ def _as_replaced(reply: Reply, outcome: Outcome) -> None:
     if not isinstance(outcome, KvError):
         outcome.result.responses[0].response_put.prev_kv = t.KeyValue()
     reply(outcome)
-
-
-async def check_readers(
-    service: Service,
-    batch: t.BatchRequest,
-    caller: CallContext,
-    *,
-    all_keys: bool = False,
-    force: bool = False,
-) -> list[t.KeyHint]:
-    """Raise the engine's rejection of some writes, which the route then makes in its own way.
-
-    Returns:
-        The hints to add to them.
-    """
-    request = t.ChangeRequest(
-        batch=batch, all_keys=all_keys, force=force, unmask=force, dry_run=True, for_rollout=True
-    )
-    response: t.ChangeResponse = await response_to(service.change, request, caller)
-    return response.hints
 
 
 def warned(response: HttpResponse, change: t.ChangeResponse) -> HttpResponse:

@@ -37,10 +37,10 @@ from kvstore.member.api.rest.request import bad_request
 from kvstore.member.api.rest.serialize import as_of
 from kvstore.member.api.rest.unchanged import revision_after_policies, unchanged
 from kvstore.member.api.rest.watch import EVENTS_HEAD, Streaming, end_event, event
-from kvstore.member.rpc.checks.spanning_rules import policies_of
 from kvstore.member.rpc.context import CallContext, RefreshContext
 from kvstore.member.rpc.document_reads.documents import Document
 from kvstore.member.rpc.document_reads.views import SNAPSHOTS_MAX, SharedResult
+from kvstore.member.rpc.prefix_reads import policies_of
 from kvstore.member.rpc.readers.table import Selection
 from kvstore.member.rpc.service import Service
 from kvstore.util.cycles import copy_of

@@ -209,13 +209,13 @@ class RestKeys(Handlers):
         if response.status not in (200, 201) or conditions_of(request) == (None, None):
             return response
         put = PutRequest(required_key(request.path), request.body)
-        if service.types.is_checked(put.key):
+        if service.gate.checks_put(put.key, b""):
             return response
         return await with_type_warnings(response, service, [put], caller)
 
     @route(
         Rest("DELETE", _KEY),
-        Returns(Deleted, REVISION),
+        Returns(Deleted, (*REVISION, WARNING)),
         Returns(None, (*REVISION, WARNING), 204, "The key was deleted."),
         headers=WRITE_HEADERS,
     )

@@ -242,7 +242,7 @@ def put(
     if condition is None:
         return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
     finish = partial(_conditional_response, request)
-    if service.types.is_checked(plain.key, request.body):
+    if service.gate.checks_put(plain.key, request.body):
         return checked_call(service, condition, caller, finish, force=force)
     return PendingCall(partial(service.txn, condition, caller), finish)
 
@@ -268,7 +268,7 @@ class ValueWrite:
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
-        if self._service.types.is_checked(self.key, body):
+        if self._service.gate.checks_put(self.key, body):
             txn = TxnRequest(success=[RequestOp(request_put=write)])
             begin_checked(self._service, txn, caller, reply, force=self._force)
             return None
@@ -321,7 +321,7 @@ def delete(
     write = DeleteRangeRequest(key)
     operation = RequestOp(request_delete_range=write)
     condition = _condition(request, key, operation)
-    if service.types.is_checked(key, None):
+    if service.gate.checks_deletion((key,)):
         txn, finish = (
             condition or TxnRequest(success=[operation]),
             partial(_conditional_response, request),

@@ -9,8 +9,8 @@ import msgspec
 from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
-from kvstore.member.api.response import HttpResponse, Outcome, PendingCall
-from kvstore.member.api.rest.checked_keys import check_readers
+from kvstore.member.api.response import HttpResponse, PendingCall
+from kvstore.member.api.rest.checked_keys import warned
 from kvstore.member.api.rest.errors import JSON_HEAD, NO_SNIFF, READ_HEAD, error_fields
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.preconditions import Tags, parse_tags, precondition_error
@@ -22,6 +22,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
     BatchRequest,
+    ChangeRequest,
     Compare,
     CompareResult,
     CompareTarget,
@@ -30,10 +31,9 @@ from kvstore.types import (
     RangeRequest,
     RangeResponse,
     RequestOp,
-    TxnRequest,
     TxnResponse,
 )
-from kvstore.types.prefixes import check_all_keys, gateway_part
+from kvstore.types.prefixes import check_all_keys
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + READ_HEAD
@@ -53,6 +53,10 @@ class DeletionQuery(Query, frozen=True):
 
     all_: Annotated[Override, "let an empty prefix delete all keys"] = False
     force: Annotated[Override, "allow deleting a folder's neighbors, or breaking a reader"] = False
+
+    def change(self, batch: BatchRequest) -> ChangeRequest:
+        """Return the request with which the engine makes some writes."""
+        return ChangeRequest(batch=batch, all_keys=self.all_, force=self.force, unmask=self.force)
 
 
 async def check_deletions(
@@ -95,16 +99,14 @@ async def delete_below(
         query = msgspec.structs.replace(query, all_=True)
     delete = DeleteRangeRequest(*below(prefix))
     await check_deletions(service, [delete], query, caller)
-    if documents := gateway_part(delete):
-        batch = BatchRequest(success=[RequestOp(request_delete_range=documents)])
-        await check_readers(service, batch, caller, force=query.force)
-    if tags is None:
-        return PendingCall(partial(service.delete_range, delete, caller), _deleted)
-    condition = _unless_changed(delete, tags)
-    return PendingCall(partial(service.txn, condition, caller), _conditional_response)
+    batch = BatchRequest(success=[RequestOp(request_delete_range=delete)])
+    if tags is not None:
+        batch = _unless_changed(delete, tags)
+    begin = partial(service.change, query.change(batch), caller)
+    return PendingCall(begin, lambda change: warned(_deleted(change.result), change))
 
 
-def _unless_changed(delete: DeleteRangeRequest, tags: Tags) -> TxnRequest:
+def _unless_changed(delete: DeleteRangeRequest, tags: Tags) -> BatchRequest:
     """Build a transaction that deletes unless a key changed after the newest tagged revision.
 
     For ``*``, it deletes if any key exists. On failure it reads a conflicting key.
@@ -119,17 +121,12 @@ def _unless_changed(delete: DeleteRangeRequest, tags: Tags) -> TxnRequest:
         compare = Compare(CompareResult.LESS, CompareTarget.MOD, key, mod_revision=after)
         probe.min_mod_revision = after
     compare.range_end = end
-    return TxnRequest(
+    return BatchRequest(
         [compare], [RequestOp(request_delete_range=delete)], [RequestOp(request_range=probe)]
     )
 
 
-def _deleted(outcome: Outcome) -> HttpResponse:
-    return _counted(outcome, revision_of(outcome))
-
-
-def _conditional_response(outcome: Outcome) -> HttpResponse:
-    response: TxnResponse = outcome
+def _deleted(response: TxnResponse) -> HttpResponse:
     revision = revision_of(response)
     (op,) = response.responses
     if op.response_delete_range is not None:

@@ -10,7 +10,7 @@ from msgspec import UNSET
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, problems_of
-from kvstore.member.api.rest.checked_keys import check_readers
+from kvstore.member.api.rest.checked_keys import warned
 from kvstore.member.api.rest.fields import Bytes, Count, Maybe, bytes_of
 from kvstore.member.api.rest.prefixes import DeletionQuery, check_deletions
 from kvstore.member.api.rest.query import Flag
@@ -19,9 +19,9 @@ from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Respo
 from kvstore.member.api.rest.serialize import Key, joined, json_as_of, record, revision_of
 from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.rpc.context import CallContext
+from kvstore.store.mvcc.validation import check_txn
 from kvstore.types import (
     BatchRequest,
-    ChangeRequest,
     Compare,
     CompareResult,
     CompareTarget,
@@ -35,7 +35,6 @@ from kvstore.types import (
     TxnResponse,
     calls,
 )
-from kvstore.types.prefixes import changes_gateway
 from kvstore.util.text_encoding import decode_text
 
 
@@ -138,25 +137,16 @@ class RestTxn(Handlers):
         deletes = [op.request_delete_range for op in (*txn.success, *txn.failure)]
         ranges = [each for each in deletes if each is not None and each.range_end]
         await check_deletions(service, ranges, query, caller)
-        batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
-        writes = (op.request_put or op.request_delete_range for op in (*txn.success, *txn.failure))
-        is_checked = hints or any(
-            service.types.is_checked(each.key, each.value if isinstance(each, PutRequest) else b"")
-            for each in writes
-            if each
-        )
-        if is_checked or any(map(changes_gateway, (*txn.success, *txn.failure))):
-            added = await check_readers(
-                service, batch, caller, all_keys=query.all_, force=query.force
+        if hints or service.gate.checks_any([*txn.success, *txn.failure]):
+            if not (hints or query.batch):
+                check_txn(txn, service.handlers.backend.config.max_txn_ops)
+            batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
+            change = await response_to(service.change, query.change(batch), caller)
+            return warned(
+                json_as_of(change.revision, _slices(change.result, change.revision)), change
             )
-            batch.hints = [*hints, *added]
-        deleted = {each.key for each in deletes if each is not None and not each.range_end}
-        if service.types.empties_layer(deleted):
-            # Only the engine writes the layer's mark.
-            force = query.force
-            change = ChangeRequest(batch=batch, all_keys=query.all_, force=force, unmask=force)
-            response = (await response_to(service.change, change, caller)).result
-        elif query.batch or batch.hints:
+        if query.batch:
+            batch = BatchRequest(txn.compare, txn.success, txn.failure)
             response = await response_to(service.batch, batch, caller)
         else:
             response = await response_to(service.txn, txn, caller)

@@ -17,9 +17,9 @@ from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.same_type import keeps_type
 from kvstore.member.rpc.checks.stored_files import Records, StoredFiles
+from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.value_types import current_type
 from kvstore.util.prefixes import common_folder
 lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
@@ -58,20 +58,21 @@ class PutCheck:
         self._applier = backend.applier
         self._checker = checker
 
-    async def warnings(
-        self,
-        puts: Sequence[t.PutRequest],
-        client: str,
-        may_read: Callable[[bytes], bool],
-        readers: Sequence[t.ConfigReader],
-        hints: Mapping[bytes, str],
-    ) -> list[str]:
-        """Check the first ``CHECKED_PUTS_MAX`` puts. One with ``ignore_value`` names a folder.
+    async def run(self, writes: Writes) -> list[t.Notice]:
+        """Check the first ``CHECKED_PUTS_MAX`` plain puts and folders.
 
-        A folder is also checked in the formats of its ``readers``. For a put, ``ReaderCheck`` does
-        that. ``hints`` are those that the puts set.
+        A folder is also checked in the formats of its readers. ``ReaderCheck`` does that for a put.
         """
-        store = self._applier.machine.store
+        puts = (
+            [] if writes.request.is_planned else [it for it in writes.puts if not it.ignore_value]
+        )
+        puts += [t.PutRequest(each, ignore_value=True) for each in writes.request.folders]
+        return findings_of(await self._warnings(puts, writes))
+
+    async def _warnings(self, puts: Sequence[t.PutRequest], writes: Writes) -> list[str]:
+        """Check puts, of which one with ``ignore_value`` stands for a folder."""
+        store, client = self._applier.machine.store, writes.caller.address
+        may_read, readers, hints = writes.may_read, writes.readers, writes.hints
         files, warnings = StoredFiles(store, may_read), []
         for put in puts[:CHECKED_PUTS_MAX]:
             if put.key.startswith(t.SYSTEM_PREFIX) or self._is_harmless(files, put, hints):
@@ -147,13 +148,6 @@ class PutCheck:
         records = {each: record for each, record in records.items() if each.startswith(prefix)}
         before = {each: record.value for each, record in records.items()}
         after = before | {key: put.value}
-        if before == after:
-            # The console asks before its put, and the CLI afterward.
-            past = version_at(self._applier.machine.store, key, records[key].mod_revision - 1)
-            if past is not None and past.record.version:
-                before[key] = past.record.value
-            else:
-                del before[key]
         return _Comparison(prefix, before, after, self._hints(records), key)
 
     def _of_folder(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:

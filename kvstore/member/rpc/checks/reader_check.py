@@ -3,13 +3,12 @@
 The check builds each reader's response before and after the change, with the code that serves it.
 """
 
-import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import describe_unmasked
+from kvstore.changes.unmasked import describe_unmasked, unmasked_findings
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.required_layers import has_keys
@@ -22,8 +21,8 @@ from kvstore.member.rpc.checks.overrides import (
     describe_overrides,
 )
 from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
-from kvstore.member.rpc.checks.spanning_rules import policies_of, range_of
 from kvstore.member.rpc.checks.turns import Turns
+from kvstore.member.rpc.checks.writes import findings_of
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
@@ -33,15 +32,15 @@ from kvstore.member.rpc.document_reads.snapshot import (
     Snapshot,
     Values,
 )
+from kvstore.member.rpc.prefix_reads import policies_of, range_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import HIDDEN, Visibility
 from kvstore.schemas.checker import ViolationError, key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.store.auth.ranges import Coverage
-from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.keyrange import prefix_area
-from kvstore.util.quoting import NAMES_MAX, counted, some_of
+from kvstore.util.quoting import NAMES_MAX, command, counted, some_of
 from kvstore.util.time_slicing import Budget, Sliced
 
 SELECTIONS_MAX: Final = 64
@@ -69,7 +68,7 @@ class ReaderCheck:
         access: SystemAccess,
         documents: Documents,
         find_violations: ViewViolations,
-        change: t.PolicyValidateRequest | t.Policy,
+        change: t.CheckRequest | t.Policy,
         caller: CallContext,
         identity: Identity,
     ) -> None:
@@ -78,13 +77,11 @@ class ReaderCheck:
         self._find_violations = find_violations
         self._client = caller.address
         self._policy = change if isinstance(change, t.Policy) else None
-        request = t.PolicyValidateRequest() if isinstance(change, t.Policy) else change
+        request = t.CheckRequest() if isinstance(change, t.Policy) else change
         self._puts = {put.key: put.value for put in request.puts if not put.ignore_value}
         self._hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
-        self._may_be_applied = request.types_only and not request.lists_broken
-        self._lists_broken = request.lists_broken
         # A plan comes from a file or a patch, which may change a type.
-        self._checks_types = request.types_only and request.lists_broken
+        self._checks_types = not request.is_planned
         deleted = [(each.key, each.range_end) for each in request.deletes]
         written = [(key, b"") for key in self._puts]
         if self._policy is not None:
@@ -98,10 +95,8 @@ class ReaderCheck:
         writable = write_coverage(auth, identity)
         self._may_write = all(writable.covers(*each) for each in deleted + written)
 
-    async def run(
-        self, readers: Sequence[t.ConfigReader], turns: Turns
-    ) -> t.PolicyValidateResponse:
-        """Return one line for each combination of layers and format that the change harms."""
+    async def run(self, readers: Sequence[t.ConfigReader], turns: Turns) -> list[t.Notice]:
+        """Return one finding for each combination of layers and format that the change harms."""
         groups = await self._access.sliced(partial(self._affected, readers))
         deadline = self._access.backend.loop.time() + CHECK_SECONDS_MAX
         warnings = await self._access.sliced(partial(self._hidden_overrides, groups))
@@ -131,30 +126,28 @@ class ReaderCheck:
                 names = some_of([each.display_name for each in group])
                 verb = "read" if group[1:] else "reads"
                 line = f"{names} {verb} {source}: {effect}"
-                if is_broken and self._lists_broken:
+                if is_broken and self._policy is None:
                     broken.append(line + self._forget_advice(group))
                 else:
                     warnings.append(line)
             for name, secret in after.items():
-                is_new = self._lists_broken and name not in before
-                (created if is_new else rewritten)[name[0]] = secret
-        return t.PolicyValidateResponse(
-            warnings=describe_unmasked(rewritten, "overrides") + warnings,
-            broken=broken,
-            mistyped=list(mistyped.values())[:NAMES_MAX],
-            unmasked=describe_unmasked(created, "overrides"),
-            unmasked_keys=list(created),
-        )
+                (rewritten if name in before else created)[name[0]] = secret
+        return [
+            *findings_of(list(mistyped.values())[:NAMES_MAX], t.NoticeKind.WRONG_TYPE),
+            *findings_of(broken, t.NoticeKind.BROKEN_READER),
+            *unmasked_findings(created, "overrides"),
+            *findings_of(describe_unmasked(rewritten, "overrides") + warnings),
+        ]
 
     def _forget_advice(self, group: list[t.ConfigReader]) -> str:
         """Give the command that forgets some readers, unless one of them is running."""
         if any(each.is_instance for each in group):
             return ""
         layer = next(each for each in group[0].prefixes if self._changed.within(prefix_area(each)))
-        command = ["kvstore", "readers", key_text(layer)]
+        words: list[str | bytes] = ["kvstore", "readers", layer]
         for address in [*dict.fromkeys(each.address for each in group)][:NAMES_MAX]:
-            command += ["--forget", address]
-        return f". To forget a reader that is gone, run '{shlex.join(command)}'"
+            words += ["--forget", address]
+        return f". To forget a reader that is gone, run '{command(*words)}'"
 
     def _may_override_secret(self, reader: t.ConfigReader) -> bool:
         earlier = policies_of(self._access.backend, tuple(reader.prefixes[:-1]), None)
@@ -216,7 +209,7 @@ class ReaderCheck:
         self, groups: list[list[t.ConfigReader]], budget: Budget
     ) -> Sliced[list[list[t.ConfigReader]]]:
         """Omit the readers that the change cannot harm, whatever their documents hold."""
-        if self._may_be_applied or not (self._only_puts and groups):
+        if not (self._only_puts and groups):
             return groups
         for key, value in self._puts.items():
             if budget.spent():
@@ -242,8 +235,7 @@ class ReaderCheck:
                 yield
             may_read = self._visibility.may_read([key])
             record = self._access.store.get(key) if may_read else None
-            # The previous release's CLI asks after its put, which may have created the key.
-            if record is not None and (record.version > 1 or record.value != value):
+            if record is not None and record.value != value:
                 replaced.append(key)
         for group in groups[:SELECTIONS_MAX]:
             if budget.spent():
@@ -280,7 +272,7 @@ class ReaderCheck:
             hides = any(nulls.values())
             if not (problem or empty or surprises or overrides or hides):
                 return "", False
-            before = await self._values(snapshot, self._undone(snapshot.revision), {})
+            before = await self._values(snapshot, {}, {})
             known = set(await self._merge_warnings(reader, before) if surprises else ())
             earlier = await self._overrides.find(before.layers, reader.format) if overrides else {}
             was_served = not await self._problem(reader, before)
@@ -290,7 +282,7 @@ class ReaderCheck:
                 raise
             return f"cannot check this change: {error.message if may_read else HIDDEN}", False
         emptied = [
-            key_text(each)
+            each
             for each in empty
             if each not in _empty_layers(before) and self._visibility.may_read([each])
         ]
@@ -307,7 +299,7 @@ class ReaderCheck:
         if was_served and (hiding := describe_hiding(stored_nulls, nulls)):
             return hiding, True
         if emptied:
-            return f"with this change, {some_of(emptied)} has no keys", False
+            return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys", False
         new = [each for each in surprises if each not in known]
         effects = _describe_merge(new, may_read=may_read), describe_overrides(earlier, overrides)
         return "; ".join(filter(None, effects)), False
@@ -349,16 +341,6 @@ class ReaderCheck:
                 changes[key] = None
         return changes | self._puts
 
-    def _undone(self, revision: int) -> Changes:
-        """Return the earlier values of the puts that were applied before the caller asked."""
-        store, changes = self._access.store, Changes()
-        for key, value in self._puts.items() if self._may_be_applied else ():
-            record = store.get(key, revision)
-            if record is not None and record.value == value:
-                past = version_at(store, key, record.mod_revision - 1)
-                changes[key] = past.record.value if past and past.record.version else None
-        return changes
-
     async def _values(
         self,
         snapshot: Snapshot,
@@ -391,11 +373,11 @@ def _reads_document(reader: t.ConfigReader) -> bool:
     return reader.format not in ("", t.FILES_FORMAT)
 
 
-def _describe_emptied(prefixes: list[str]) -> str:
+def _describe_emptied(prefixes: list[bytes]) -> str:
     """Say what follows when required layers lose their keys, and how to empty them on purpose."""
-    commands = " && ".join(f"kvstore put {shlex.quote(each)} ''" for each in prefixes)
+    commands = " && ".join(command("kvstore", "put", each, "") for each in prefixes)
     return (
-        f"there are no keys under {', '.join(prefixes)}, so agents keep serving "
+        f"there are no keys under {', '.join(map(key_text, prefixes))}, so agents keep serving "
         "their old copy, with the deleted values. That is expected if the service is retired; "
         f"if it still runs, mark the layer as empty after the deletion: {commands}"
     )

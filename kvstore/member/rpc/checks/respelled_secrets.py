@@ -14,13 +14,14 @@ from contextlib import aclosing
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import masking_advice
+from kvstore.changes.unmasked import masking_advice, unmasked_findings
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.properties import loose_name
 from kvstore.documents.values import DEPTH_MAX
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.spanning_rules import chunks, range_of
+from kvstore.member.rpc.checks.writes import Writes
+from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.schemas.checker import key_text
 from kvstore.util.prefixes import common_prefix
 
@@ -58,7 +59,15 @@ class _Spellings:
         )
 
 
-async def respelled_secrets(
+async def find_respelled(backend: Backend, writes: Writes) -> list[t.Notice]:
+    """Find the new keys that spell a secret differently, unless they override it too."""
+    known = {each.key for each in writes.findings if each.kind == t.NoticeKind.UNMASKS_SECRET}
+    puts, document = [put for put in writes.puts if put.key not in known], writes.request.document
+    respelled = await _respelled(backend, puts, writes.readers, document, writes.may_read)
+    return unmasked_findings(respelled, "is another spelling of")
+
+
+async def _respelled(
     backend: Backend,
     puts: Sequence[t.PutRequest],
     readers: Sequence[t.ConfigReader],

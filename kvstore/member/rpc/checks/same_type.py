@@ -15,8 +15,8 @@ from kvstore.documents.layers import EXTENSIONS, is_unquoted, type_warning
 from kvstore.documents.lookalikes import apparent_type
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.spanning_rules import policies_of
 from kvstore.member.rpc.checks.stored_files import StoredFiles
+from kvstore.member.rpc.prefix_reads import policies_of
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint, current_type
 

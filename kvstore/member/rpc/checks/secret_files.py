@@ -1,12 +1,12 @@
 """Warns before a policy or a write makes a file secret that its program then cannot read."""
 
-from collections.abc import Sequence
 from contextlib import aclosing
 from itertools import islice
 
 from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.spanning_rules import chunks, range_of
+from kvstore.member.rpc.checks.writes import Writes, findings_of
+from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 from kvstore.types.file_access import FOLDER_FILES_MAX
@@ -30,11 +30,9 @@ async def secret_policy_warnings(
     return secret_warnings(instances, list(keys)) + worker_warnings(instances, public)
 
 
-async def secret_write_warnings(
-    backend: Backend, puts: Sequence[t.PutRequest], identity: Identity
-) -> list[str]:
-    """Return the warnings for the secret keys that some writes create or change."""
-    store = backend.machine.store
+async def find_secret_files(backend: Backend, writes: Writes) -> list[t.Notice]:
+    """Find the secret keys that some writes create or change, and that a program cannot read."""
+    store, puts, identity = backend.machine.store, writes.puts, writes.identity
     if not store.policies:
         return []
     written = (put.key for put in puts if not put.ignore_value)
@@ -43,24 +41,13 @@ async def secret_write_warnings(
         return []
     new_keys = [key for key in keys if store.get(key) is None]
     visible, hidden = await _instances(backend, identity)
-    readable = read_coverage(backend.machine.auth, identity)
-    # Comparing a value that the caller may not read would let it test guesses of that secret.
-    values = {put.key: put.value for put in puts if readable.covers_key(put.key)}
-    created = [key for key in keys if _is_created(store.get(key), values.get(key))]
-    warnings = secret_warnings(visible, keys, new_keys) + worker_warnings(visible, created, created)
+    warnings = secret_warnings(visible, keys, new_keys)
+    warnings += worker_warnings(visible, new_keys, new_keys)
     # No status repeats the workers' warning, so the writer must get it even without its details.
-    writable = list(filter(write_coverage(backend.machine.auth, identity).covers_key, created))
+    writable = list(filter(write_coverage(backend.machine.auth, identity).covers_key, new_keys))
     if worker_warnings(hidden, writable, writable):
         warnings.append(HIDDEN_WORKERS_WARNING)
-    return warnings
-
-
-def _is_created(record: t.KeyValue | None, value: bytes | None) -> bool:
-    """Return whether a write creates its key, or just has: ``put`` asks after it has written.
-
-    Without a value, only the key's version decides.
-    """
-    return record is None or (record.version == 1 and value in (None, record.value))
+    return findings_of(warnings)
 
 
 async def _instances(

@@ -1,18 +1,21 @@
 """Rejects a secret inside a list or a whole file that is not masked, whichever comes first."""
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Hashable, Sequence
 from functools import partial
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import masking_advice
+from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.embedded_secrets import embedded_secrets, may_hold, possible_holders
 from kvstore.documents.hints import Hint
 from kvstore.errors import ErrorKind
-from kvstore.member.rpc.checks.spanning_rules import range_of
+from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.writes import Writes
+from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.util.quoting import NAMES_MAX, escape_text
 
 
 async def check_secret_policy(
@@ -33,17 +36,12 @@ async def check_secret_policy(
             )
 
 
-async def exposing_puts(
-    store: Store,
-    checker: Checker,
-    client: Hashable,
-    puts: Sequence[t.PutRequest],
-    hints: Mapping[bytes, str],
-    may_read: Callable[[bytes], bool],
-) -> dict[bytes, str]:
-    """Describe each put that adds a value for a secret policy to a key that is not masked."""
-    problems: dict[bytes, str] = {}
-    for put in puts if len(store.policies) else ():
+async def find_holders(backend: Backend, checker: Checker, writes: Writes) -> list[t.Notice]:
+    """Find each put that adds a value for a secret policy to a key that is not masked."""
+    store, client = backend.machine.store, (writes.identity.user, writes.caller.address)
+    hints, may_read = writes.hints, writes.may_read
+    findings: list[t.Notice] = []
+    for put in writes.puts if len(store.policies) else ():
         below = store.policies.overlapping(*range_of(put.key))
         prefixes = [each.prefix for each in below if each.secret and may_hold(put.key, each.prefix)]
         if not prefixes or not _may_expose(store, put.key, put.value, hints.get(put.key, "")):
@@ -52,8 +50,9 @@ async def exposing_puts(
         record = store.get(put.key) if may_read(put.key) else None
         before = b"" if record is None else record.value
         if problem := await _problem(checker, client, put, prefixes, before):
-            problems[put.key] = problem
-    return problems
+            text = escape_text(problem) if len(findings) < NAMES_MAX else ""
+            findings.append(t.Notice("warning", t.NoticeKind.UNMASKS_SECRET, text, put.key))
+    return findings
 
 
 def _may_expose(store: Store, key: bytes, value: bytes, hint: str) -> bool:

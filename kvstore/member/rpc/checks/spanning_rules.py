@@ -1,21 +1,20 @@
 """Checks of the schema rules that span keys, on the merged layers that instances read."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.keys import is_lock_key
-from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.prefix_reads import chunks, policies_of, range_of
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.schemas.checker import Checker
 from kvstore.schemas.missing import already_missing
 from kvstore.schemas.scope import PrefixValues
 from kvstore.store.auth.delegation import policy_admins
-from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
+from kvstore.store.mvcc.keyrange import KeyRanges, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
 
 PREFIX_KEYS_MAX: Final = 50_000
@@ -26,33 +25,9 @@ SUPPLIERS_MAX: Final = 64
 """How many readers' lists of layers are searched for a missing property."""
 
 _CHUNK_KEYS: Final = 256
-_CHUNK_BYTES: Final = 1024 * 1024
 
 type Layers = tuple[bytes, ...]
 """The prefixes that an instance reads. A later one overrides an earlier one."""
-
-
-def range_of(prefix: bytes) -> tuple[bytes, bytes]:
-    """Return the key and the range end of a prefix, which may be empty."""
-    return prefix or b"\0", prefix_end(prefix)
-
-
-async def chunks(
-    backend: Backend, prefix: bytes, revision: int = 0
-) -> AsyncGenerator[list[t.KeyValue]]:
-    """Read a prefix, except for its locks, in chunks at a revision or else at the latest."""
-    round_robin = backend.round_robin
-    first, range_end = range_of(prefix)
-    while True:
-        budget = round_robin.new_budget()
-        request = t.RangeRequest(first, range_end, revision=revision)
-        work = backend.machine.store.range_chunk(request, budget, _CHUNK_KEYS, _CHUNK_BYTES)
-        records, last = await run_sliced(round_robin, work, budget)
-        yield [each for each in records if not is_lock_key(each.key, each.lease)]
-        if last is None:
-            return
-        first = last + b"\0"
-        await asyncio.sleep(0)
 
 
 async def reported_layers(backend: Backend) -> list[Layers]:
@@ -67,15 +42,6 @@ async def reported_layers(backend: Backend) -> list[Layers]:
 def distinct(violations: Iterable[t.Violation]) -> list[t.Violation]:
     """Remove repeated violations, and keep the order."""
     return list({(v.key, v.location, v.rule, v.message): v for v in violations}.values())
-
-
-def policies_of(backend: Backend, layers: Layers, proposed: t.Policy | None) -> list[t.Policy]:
-    """Return the policies of some layers' keys, as if a proposed one were set."""
-    covering = backend.machine.policies.with_enclosing
-    policies = {each.prefix: each for layer in layers for each in covering(*range_of(layer))}
-    if proposed is not None and overlaps(proposed.prefix, layers):
-        policies[proposed.prefix] = proposed
-    return [policies[prefix] for prefix in sorted(policies)]
 
 
 def _describing(policies: Sequence[t.Policy], layers: Layers) -> list[t.Policy]:

@@ -9,23 +9,19 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from kvstore import types as t
-from kvstore.changes.checks.empty_layers import MARKERS_MAX
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import is_unquoted, type_warning
-from kvstore.documents.type_markers import is_marker, may_have_marker
+from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.known_layers import KnownLayers
-from kvstore.member.rpc.checks.same_type import may_lose_type
-from kvstore.member.rpc.checks.stored_files import PARTS_MAX, StoredFiles
+from kvstore.member.rpc.checks.stored_files import StoredFiles
+from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.value_types import current_hint, current_type
-from kvstore.types.prefixes import GATEWAY
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
@@ -61,62 +57,33 @@ class _Suspect(NamedTuple):
 class TypeCheck:
     """Compares values with the types that their keys have on this member. It does not authorize."""
 
-    def __init__(
-        self, backend: Backend, checker: Checker, tasks: Tasks, layers: KnownLayers
-    ) -> None:
-        self._layers = layers
+    def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
         self._applier = backend.applier
         self._checker = checker
         self._tasks = tasks
 
-    def is_checked(self, key: bytes, value: bytes | None = b"") -> bool:
-        """Return whether REST and Python put a value, or delete for None, through the engine.
-
-        They do for a gateway document, a whole file, a key that has or gets a hint, a new override,
-        an override that may lose its type, a layer's new key above or below another, and a layer's
-        last property. This is a hot path.
-        """
+    def applies_to_put(self, key: bytes, value: bytes) -> bool:
+        """Accept a whole file, and a key that has or gets a hint."""
         store = self._applier.machine.store
-        if key[:8] == GATEWAY or key[-1:] == b"/":
+        if key[-1:] == b"/":
             return True
         if key in store.hints and (current_hint(store, key) or current_type(store, key)):
             return True
-        if value is None:
-            return bool(self._layers.read.lengths) and self.empties_layer((key,))
-        if value in BOOLEANS and self.boolean_hint(key, lambda _: True):
-            return True
-        read, overriding = self._layers.read, self._layers.overriding
-        if not read.lengths:
-            return False
-        if (record := store.get(key)) is not None:
-            is_override = bool(overriding.lengths and overriding.around(key))
-            return is_override and may_lose_type(record.value, value)
-        if not (layers := read.around(key)):
-            return False
-        return bool(overriding.around(key)) or self._is_nested(key, layers[0])
+        return value in BOOLEANS and bool(self.boolean_hint(key, lambda _: True))
 
-    def _is_nested(self, key: bytes, layer: bytes) -> bool:
-        """Return whether a layer has a key above or below another, as ``a`` is above ``a/b``."""
-        store, end = self._applier.machine.store, len(layer)
-        for _ in range(PARTS_MAX):
-            if (end := key.find(b"/", end + 1)) < 0:
-                break
-            if store.get(key[:end]) is not None:
-                return True
-        return store.count_keys(key + b"/", prefix_end(key + b"/")) > 0
+    def applies_to_deletion(self, keys: Collection[bytes]) -> bool:
+        """Accept the keys whose puts it checks."""
+        return any(self.applies_to_put(key, b"") for key in keys)
 
-    def empties_layer(self, deleted: Collection[bytes]) -> bool:
-        """Return whether deleting some keys may remove the last property of a known layer."""
-        store = self._applier.machine.store
-        for layer in {each for key in deleted for each in self._layers.read.around(key)}:
-            end = prefix_end(layer)
-            if layer and 0 < store.count_keys(layer, end) <= len(deleted) + MARKERS_MAX:
-                stored = store.range_now(t.RangeRequest(layer, end, keys_only=True))
-                if stored is None or all(
-                    it.key in deleted or is_marker(it.key) for it in stored.kvs
-                ):
-                    return True
-        return False
+    async def run(self, writes: Writes) -> list[t.Notice]:
+        """Find the plain puts that do not fit. The planner has checked the types of a plan."""
+        request = writes.request
+        if request.is_planned or not (suspects := self._suspects(request.puts, writes.hints)):
+            return []
+        misfits = await self._check_on_thread(suspects, writes.caller.address)
+        return findings_of(misfits.mistyped, t.NoticeKind.WRONG_TYPE) + findings_of(
+            misfits.warnings
+        )
 
     def boolean_hint(self, key: bytes, may_read: Callable[[bytes], bool]) -> str:
         """Return the hint for a Boolean in a key that is null, or is new in a typed file."""
@@ -158,15 +125,6 @@ class TypeCheck:
                 reply([*chain(*result)])
 
         self._tasks.start(self._check_on_thread(suspects, caller.address), done)
-
-    async def misfits(
-        self, puts: Sequence[t.PutRequest], caller: CallContext, hints: Mapping[bytes, str] = {}
-    ) -> Misfits:
-        """Check puts, given their own hints. Unlike ``check``, this needs a task."""
-        suspects = self._suspects(puts, hints)
-        if not suspects:
-            return Misfits([], [], [])
-        return await self._check_on_thread(suspects, caller.address)
 
     def _suspects(self, puts: Sequence[t.PutRequest], hints: Mapping[bytes, str]) -> list[_Suspect]:
         store, suspects = self._applier.machine.store, []

@@ -13,9 +13,9 @@ from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.explanation import Explanation
 from kvstore.documents.layers import Layer
 from kvstore.errors import KvError
-from kvstore.member.rpc.checks.spanning_rules import policies_of
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.views import SharedResult
+from kvstore.member.rpc.prefix_reads import policies_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import Checker, ViolationError

@@ -8,7 +8,6 @@ from typing import Any, Final, Protocol
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.sliced_task import deliver
-from kvstore.member.rpc.checks.spanning_rules import policies_of
 from kvstore.member.rpc.context import Reply
 from kvstore.member.rpc.document_reads.snapshot import (
     ActiveRollout,
@@ -17,6 +16,7 @@ from kvstore.member.rpc.document_reads.snapshot import (
     Tripwire,
     Values,
 )
+from kvstore.member.rpc.prefix_reads import policies_of
 from kvstore.member.rpc.records.rollouts import StoredRollout
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
-from kvstore.changes import engine, planned  # noqa: F401 - a quick step must not import it
+from kvstore.changes import engine, planned, writer  # noqa: F401 - a quick step must not import them
 from kvstore.changes.errors import contended
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing

@@ -18,11 +18,11 @@ from kvstore.documents.planning.baseline import Stamp, is_origin
 from kvstore.documents.planning.changes import OPERATION_BYTES
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
+from kvstore.member.rpc.checks.handlers import TOO_BUSY
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
-from kvstore.member.rpc.policy.handlers import TOO_BUSY
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
@@ -46,7 +46,7 @@ QUICK_ITEMS_MAX: Final = 16
 QUICK_BYTES_MAX: Final = 16 * 1024
 """The limits of the responses with which a revert is still planned on the event loop."""
 
-_QUICK_CALLS: Final = ("batch", "config_readers", "policy_list", "policy_validate")
+_QUICK_CALLS: Final = ("batch", "check", "config_readers", "policy_list", "policy_validate")
 _PARSED: Final = [GATEWAY, SERVICES]
 """The prefixes whose values the checks parse."""
 
@@ -152,13 +152,13 @@ class MemberHost:
         call = partial(call_async, getattr(self._rpc, method), request, self._caller)
         if isinstance(request, t.RolloutStatusRequest):
             return await self._status(request.prefix, call)
-        if not (isinstance(request, t.PolicyValidateRequest) and request.lists_broken):
+        if not isinstance(request, t.CheckRequest):
             return await call()
         # With this timeout, the check ends when nobody waits for it.
         caller = replace(self._caller, timeout_seconds=READERS_SECONDS_MAX)
         try:
             async with asyncio.timeout(READERS_SECONDS_MAX):
-                return await call_async(self._rpc.policy_validate, request, caller)
+                return await call_async(self._rpc.check, request, caller)
         except TimeoutError:
             raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
 

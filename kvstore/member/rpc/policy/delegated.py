@@ -4,8 +4,8 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind
-from kvstore.member.rpc.checks.spanning_rules import range_of
 from kvstore.member.rpc.policy.stored_losses import policies_after
+from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.schemas.checker import key_text
 from kvstore.store.auth.access import Access
 from kvstore.store.auth.delegation import check_policy_change, lifted_rules

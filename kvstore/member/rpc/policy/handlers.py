@@ -1,35 +1,22 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Iterator
 from contextlib import aclosing, suppress
 from functools import partial
-from itertools import chain
-from typing import Any, Final, Protocol
-
-from msgspec.structs import replace
+from typing import Any, Final
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import describe_unmasked
 from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 from kvstore.documents.hints import HINT_LENGTH_MAX
-from kvstore.documents.keys import CHECKED_PUTS_MAX
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.known_layers import KnownLayers
-from kvstore.member.rpc.checks.put_check import PutCheck
-from kvstore.member.rpc.checks.respelled_secrets import check_stored_spellings, respelled_secrets
-from kvstore.member.rpc.checks.secret_files import secret_policy_warnings, secret_write_warnings
-from kvstore.member.rpc.checks.secret_holders import check_secret_policy, exposing_puts
-from kvstore.member.rpc.checks.spanning_rules import (
-    SpanningCheck,
-    chunks,
-    distinct,
-    range_of,
-    reported_layers,
-)
-from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
+from kvstore.member.rpc.checks.handlers import CheckHandlers
+from kvstore.member.rpc.checks.respelled_secrets import check_stored_spellings
+from kvstore.member.rpc.checks.secret_files import secret_policy_warnings
+from kvstore.member.rpc.checks.secret_holders import check_secret_policy
+from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, reported_layers
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy.delegated import takeover_warnings
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
@@ -37,6 +24,7 @@ from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
 from kvstore.member.rpc.policy.stored_losses import policies_after
 from kvstore.member.rpc.policy.write_guard import stored_file
+from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.member.rpc.records.rollouts import overlaps
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import (
@@ -57,59 +45,29 @@ from kvstore.store.auth.store import AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.prefixes import GATEWAY, GATEWAYS, SERVICES
-from kvstore.util.quoting import NAMES_MAX
 
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
 SCANS_MAX: Final = 64
 """The maximum number of such calls in progress."""
-WRITE_CHECKS_MAX: Final = 1024
-"""The same for the checks of types and readers. Most are quick, and the others take turns."""
 CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
 
-TOO_BUSY: Final = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
-
 _LEASED_PREFIXES: Final = (SERVICES, GATEWAYS)
-
-
-class KnownReaders(Protocol):
-    """The clients that read ``/v1/config``, which ``readers/`` tracks."""
-
-    async def under(self, prefix: bytes) -> list[t.ConfigReader]:
-        """List the readers of any key under a prefix. It does not authorize."""
-
-    async def check(
-        self,
-        readers: Sequence[t.ConfigReader],
-        change: t.PolicyValidateRequest | t.Policy,
-        caller: CallContext,
-        identity: Identity,
-        find_violations: Callable[..., Awaitable[list[t.Violation]]],
-    ) -> t.PolicyValidateResponse:
-        """Describe the readers that some writes, or a proposed policy, break or do not reach."""
 
 
 class PolicyHandlers:
     """Handlers for the Policies service, which is an extension to etcd's API."""
 
     def __init__(
-        self,
-        backend: Backend,
-        checker: Checker,
-        tasks: Tasks,
-        readers: KnownReaders,
-        layers: KnownLayers,
+        self, backend: Backend, checker: Checker, tasks: Tasks, checks: CheckHandlers
     ) -> None:
         self._backend = backend
-        self._readers = readers
+        self._checks = checks
         self._checker = checker
-        self.types = TypeCheck(backend, checker, tasks, layers)
-        self._puts = PutCheck(backend, checker)
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)
         self._scans = 0
-        self._write_checks = 0
 
     def policy_set(
         self, request: t.PolicySetRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
@@ -165,59 +123,7 @@ class PolicyHandlers:
         reply: Reply[t.PolicyValidateResponse],
     ) -> None:
         """Check writes against the schemas without applying them."""
-        if not (request.types_only or request.readers_only):
-            self._scan(partial(self._validate, request, caller), request, caller, reply)
-            return
-
-        def admitted(identity: Identity) -> None:
-            self._tasks.start(self._check_writes(request, caller, identity), reply)
-
-        admit = partial(self._backend.admit, request, caller, reply, admitted)
-        self._backend.read(caller, reply, admit)
-
-    async def view_violations(
-        self,
-        prefixes: Sequence[bytes],
-        changes: Mapping[bytes, bytes | None],
-        hints: Mapping[bytes, str],
-        revision: int,
-        proposed: t.Policy | None = None,
-    ) -> list[t.Violation]:
-        """Return the violations that the readers of some layers see, with some changes.
-
-        It does not authorize.
-
-        Raises:
-            KvError: The validation threads are overloaded.
-        """
-        puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
-        deletes = [t.DeleteRangeRequest(key) for key, value in changes.items() if value is None]
-        subject_of, own = self.subject_of, tuple(prefixes)
-        check = SpanningCheck(
-            self._backend,
-            self._checker,
-            own,
-            puts=puts,
-            deletes=deletes,
-            hints=hints,
-            revision=revision,
-        )
-        violations = await check.of_layers(own, proposed)
-        # A policy may cover more than the instance may read.
-        return [
-            each
-            for each in violations
-            if (each.key if changes.get(each.key) else subject_of(each, revision)).startswith(own)
-        ]
-
-    def subject_of(self, violation: t.Violation, revision: int = 0) -> bytes:
-        """Return the key whose readers may see a violation of the rules that span keys.
-
-        A level that holds no value itself, such as ``config/shop``, belongs to the keys below it.
-        """
-        key = violation.key
-        is_key = key.endswith(b"/") or self._backend.machine.store.get(key, revision) is not None
-        return key if is_key else key + b"/"
+        self._scan(partial(self._validate, request, caller), request, caller, reply)
 
     async def _validate(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
@@ -258,91 +164,10 @@ class PolicyHandlers:
                 files = [each._replace(stored_file=b"") for each in values if each.stored_file]
                 lacked += await self._checker.check_values(client, files)
             if lacked := [each for each in lacked if self._may_see(access, each)]:
-                readers = await self._readers.under(request.common_prefix)
+                readers = await self._checks.readers_under(request.common_prefix)
                 warnings = describe_missing(await check.unsupplied(lacked, readers))
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more, warnings)
-
-    async def _check_writes(
-        self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
-    ) -> t.PolicyValidateResponse:
-        """Check types and readers, for only as long as the caller waits."""
-        if self._write_checks >= WRITE_CHECKS_MAX:
-            raise ErrorKind.TOO_MANY_REQUESTS.error()
-        seconds = SCAN_SECONDS_MAX if caller.timeout_seconds is None else caller.timeout_seconds
-        self._write_checks += 1
-        try:
-            async with asyncio.timeout(min(seconds, SCAN_SECONDS_MAX)):
-                return await self._warnings(request, caller, identity)
-        except TimeoutError:
-            raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
-        finally:
-            self._write_checks -= 1
-
-    async def _warnings(
-        self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
-    ) -> t.PolicyValidateResponse:
-        response = t.PolicyValidateResponse(self._backend.header())
-        readers = await self._readers.under(request.common_prefix)
-        access = self._access(identity)
-        warnings: list[str] = []
-        hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
-
-        def may_read(key: bytes) -> bool:
-            return access is None or access.read.covers_key(key)
-
-        def changes_nothing(put: t.PutRequest) -> bool:
-            record = self._backend.machine.store.get(put.key) if may_read(put.key) else None
-            return record is not None and record.value == put.value and put.key not in hints
-
-        # The engine asks before it writes, so a stored value has had its warnings.
-        puts = request.puts
-        if request.types_only and request.lists_broken:
-            puts = [put for put in puts if not changes_nothing(put)]
-            untyped = [put for put in puts if put.value in BOOLEANS and put.key not in hints]
-            response.hints = self._boolean_hints(untyped, readers, may_read)
-            hints |= {each.key: each.hint for each in response.hints}
-            request = replace(request, hints=[*request.hints, *response.hints])
-        if request.types_only:
-            misfits = await self.types.misfits(request.puts, caller, hints)
-            response.mistyped = misfits.mistyped if request.lists_broken else []
-            warnings += misfits.warnings if request.lists_broken else chain(*misfits)
-            warnings += await self._puts.warnings(puts, caller.address, may_read, readers, hints)
-        if readers:
-            check = self._readers.check
-            effects = await check(readers, request, caller, identity, self.view_violations)
-            warnings += effects.warnings
-            response.broken, response.unmasked = effects.broken, effects.unmasked
-            response.unmasked_keys = effects.unmasked_keys
-            response.mistyped += effects.mistyped
-        if request.lists_broken:
-            overrides = set(response.unmasked_keys)
-            others = [put for put in puts if put.key not in overrides]
-            respelled = await respelled_secrets(
-                self._backend, others, readers, request.document, may_read
-            )
-            response.unmasked += describe_unmasked(respelled, "is another spelling of")
-            store, client = self._backend.machine.store, (identity.user, caller.address)
-            holders = await exposing_puts(store, self._checker, client, puts, hints, may_read)
-            response.unmasked += list(holders.values())[:NAMES_MAX]
-            response.unmasked_keys += [*respelled, *holders]
-        warnings += await secret_write_warnings(self._backend, puts, identity)
-        response.warnings = warnings
-        return response
-
-    def _boolean_hints(
-        self,
-        puts: Sequence[t.PutRequest],
-        readers: Sequence[t.ConfigReader],
-        may_read: Callable[[bytes], bool],
-    ) -> list[t.KeyHint]:
-        """Return the hints for new Booleans. An override keeps the type of the value below it."""
-        return [
-            t.KeyHint(put.key, hint)
-            for put in puts[:CHECKED_PUTS_MAX]
-            if (hint := self.types.boolean_hint(put.key, may_read))
-            and not self._puts.inherits_type(put.key, readers, may_read)
-        ]
 
     async def _delete(
         self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity
@@ -415,9 +240,8 @@ class PolicyHandlers:
         if not policy.schema or len(violations) > VIOLATIONS_MAX:
             return violations, warnings
         check = SpanningCheck(self._backend, self._checker, client)
-        readers = await self._readers.under(policy.prefix)
-        effects = await self._readers.check(readers, policy, caller, identity, self.view_violations)
-        warnings += effects.warnings
+        readers = await self._checks.readers_under(policy.prefix)
+        warnings += await self._checks.of_policy(policy, readers, caller, identity)
         rules = policies_after(table, policy.prefix, policy).rules(policy.prefix) or policy
         # A file that is stored whole is a layer too, but any other value must be valid on its own.
         in_files = [each for each in violations if each.key.endswith(b"/")]
@@ -483,7 +307,9 @@ class PolicyHandlers:
             client = (identity.user, caller.address)
             await check_secret_policy(machine.store, self._checker, client, prefix)
             may_read = read_coverage(machine.auth, identity).covers_key
-            await check_stored_spellings(self._backend, prefix, self._readers.under, may_read)
+            await check_stored_spellings(
+                self._backend, prefix, self._checks.readers_under, may_read
+            )
         return await neighbor_warnings(self._backend, prefix)
 
     def _rollout_warnings(self, policy: t.Policy | None, old: t.Policy | None) -> Iterator[str]:
@@ -570,7 +396,7 @@ class PolicyHandlers:
 
     def _may_see(self, access: Access | None, violation: t.Violation) -> bool:
         """Return whether a user may learn of a violation, which can quote a stored value."""
-        keys = (violation.key, self.subject_of(violation))
+        keys = (violation.key, self._checks.subject_of(violation))
         if access is None or any(map(access.read.covers, keys)):
             return True
         return violation.rule == "required" and any(map(access.write.covers, keys))

@@ -14,10 +14,10 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.spanning_rules import range_of
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy.delegated import check_admin_change, check_overriding_policies
 from kvstore.member.rpc.policy.stored_losses import mark_stored_losses, require_force
+from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.waiter import call_async
 from kvstore.store.apply.policy_conflicts import basis_digest
 from kvstore.store.auth.authorize import is_unrestricted

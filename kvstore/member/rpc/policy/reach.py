@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from contextlib import aclosing
 
 from kvstore import types as t
-from kvstore.changes.checks.unmasked import describe_neighbors
+from kvstore.changes.unmasked import describe_neighbors
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.spanning_rules import chunks, range_of
+from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.schemas.checker import key_text
 from kvstore.util.quoting import some_of
 

@@ -1,21 +1,17 @@
-"""The listing of readers, and the check of writes, limited to what the caller may read."""
+"""The listing of readers, limited to what the caller may read."""
 
-from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.keys import completed_prefix
-from kvstore.member.rpc.checks.reader_check import ReaderCheck, ViewViolations
-from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -23,7 +19,7 @@ _STEP: Final = 64
 
 
 class ReaderHandlers:
-    """Lists the readers of ``/v1/config``, and checks writes for them and for instances.
+    """Lists the readers of ``/v1/config``, and the instances.
 
     Attributes:
         table: This member's readers.
@@ -35,15 +31,12 @@ class ReaderHandlers:
         access: SystemAccess,
         registry: ReaderRegistry,
         instances: InstanceReaders,
-        documents: Documents,
         tasks: Tasks,
     ) -> None:
         self._access = access
         self._registry = registry
         self._instances = instances
-        self._documents = documents
         self._tasks = tasks
-        self._turns = Turns()
         self.table = registry.table
         self.record = registry.table.record
 
@@ -85,19 +78,6 @@ class ReaderHandlers:
         """List the readers of any key under a prefix, with instances. It does not authorize."""
         readers = (await self._registry.under(prefix)).readers
         return readers + await self._instances.under(prefix, readers)
-
-    async def check(
-        self,
-        readers: Sequence[t.ConfigReader],
-        change: t.PolicyValidateRequest | t.Policy,
-        caller: CallContext,
-        identity: Identity,
-        find_violations: ViewViolations,
-    ) -> t.PolicyValidateResponse:
-        """Describe the readers that an authorized change breaks, or does not reach."""
-        access, documents = self._access, self._documents
-        check = ReaderCheck(access, documents, find_violations, change, caller, identity)
-        return await check.run(readers, self._turns)
 
     async def _list(
         self, request: t.ConfigReadersRequest, caller: CallContext

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.rpc.checks.gate import Gate
 from kvstore.member.rpc.context import unaccounted
 from kvstore.member.rpc.renewal_batches import RenewalBatches
 from kvstore.shared.http.intake import Intake
@@ -132,9 +133,8 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.now = lambda: 0.0
         self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
         self.authorizer = None
+        self.gate = Gate([])
         self.types = SimpleNamespace(
-            is_checked=lambda *_: False,
-            empties_layer=lambda _: False,
             may_have_type=bool,
             check=lambda _, __, reply: reply([]),
         )

@@ -107,6 +107,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("change", t.ChangeRequest(b"z", revert=t.RevertSource(revision=1)), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),
+    ("check", t.CheckRequest([t.PutRequest(b"k")]), {*READERS, *WRITERS}),
+    ("check", t.CheckRequest(folders=[b"z/"]), ROOT),
     ("config_explain", t.ConfigExplainRequest([b"k"]), READERS),
     ("config_explain", t.ConfigExplainRequest([b"k"], [b"z"]), ROOT),
     ("config_readers", t.ConfigReadersRequest(b"k"), READERS),

@@ -14,9 +14,10 @@ const CHECK_MS = 8000;
 export function typeCheck(key, value, hint) {
   const hints = hint === undefined ? [] : [{ key: toBase64(key), hint }];
   const element = h("div", { "aria-live": "polite" });
-  const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], hints, types_only: true };
-  const warned = attemptOnce("POST", "/v3/policy/validate", { json, timeoutMs: CHECK_MS }).then(
-    ({ warnings = [] }) => {
+  const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], hints };
+  const warned = attemptOnce("POST", "/v3/config/check", { json, timeoutMs: CHECK_MS }).then(
+    ({ findings = [] }) => {
+      const warnings = findings.map(({ text }) => text).filter(Boolean);
       fill(element, warningBox(warnings));
       return warnings.length > 0;
     },

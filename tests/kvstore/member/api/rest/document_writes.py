@@ -5,6 +5,9 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
+from kvstore import types as t
+from kvstore.changes.checks.check import Change
+from kvstore.changes.checks.pipeline import run_checks
 from kvstore.member.rpc.documents.worker import on_loop
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.rollouts.support import upgraded
@@ -30,8 +33,9 @@ def changes(response: Any) -> list[str]:
 def before_commit(interfere: Callable[[], Awaitable[object]]) -> AbstractContextManager[object]:
     """Run something on the event loop between each plan and its commit."""
 
-    async def check(*_: object) -> list[object]:
+    async def check(change: Change) -> list[t.Notice]:
+        findings = await run_checks(change)
         await on_loop(interfere)
-        return []
+        return findings
 
-    return mock.patch("kvstore.changes.planned.reader_notices", check)
+    return mock.patch("kvstore.changes.planned.run_checks", check)

@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.changes import planned
+from kvstore.changes.checks import advice
 from kvstore.changes.planned import ATTEMPTS_MAX
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
@@ -83,7 +83,7 @@ def test_checks_run_once_however_many_reads_they_make() -> None:
 
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        with mock.patch.object(planned, "notices_for", check):
+        with mock.patch.object(advice, "notices_for", check):
             assert (await client("PATCH", URL, b'{"port": 1}')).json["warnings"] == ["checked"]
         assert len(runs) == 1
         assert (await client("GET", JSON)).json["port"] == 1

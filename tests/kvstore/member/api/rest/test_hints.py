@@ -23,6 +23,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
     view,
 )
 from tests.support.cluster import Cluster
+from tests.support.findings import texts
 from tests.support.scenario import run_scenario
 
 WARNING = "X-Kvstore-Warning"
@@ -95,8 +96,8 @@ def test_each_kind_of_forced_write_warns_about_text_of_another_type() -> None:
         keys = dict.fromkeys([f"é\n{each}" for each in range(WARNINGS_MAX + 1)], ("x", "number"))
         assert (await write(client, keys)).headers[WARNING].isascii()
         puts = [t.PutRequest(f"shop/{key}".encode(), b"x") for key in keys]
-        checked = await host.call("policy_validate", t.PolicyValidateRequest(puts, types_only=True))
-        assert (len(checked.warnings), checked.warnings[-1][:6]) == (WARNINGS_MAX, "2 more")
+        checked = texts(await host.call("check", t.CheckRequest(puts)))
+        assert (len(checked), checked[-1][:6]) == (WARNINGS_MAX, "2 more")
         await set_schema(client, {"properties": {"regions": {"type": "string"}}})
         assert WARNING not in (await client("PUT", "/v1/kv/shop/regions", b"eu")).headers
 

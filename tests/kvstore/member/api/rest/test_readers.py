@@ -17,6 +17,7 @@ from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status
 from tests.support.cluster import Cluster
+from tests.support.findings import texts
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
 
@@ -177,14 +178,14 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         (warning,) = await patch(RestClient(host, dev), "base/&dry_run&force", {"path": "/"})
         assert warning.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format: ")
         assert "PATH" not in warning
-        probe = t.PolicyValidateRequest([t.PutRequest(b"base/path", b"/")], readers_only=True)
-        assert (await host.call("policy_validate", probe, guest)).warnings == []
+        probe = t.CheckRequest([t.PutRequest(b"base/path", b"/")], is_planned=True)
+        assert texts(await host.call("check", probe, guest)) == []
 
         assert await read(host, f"{LAYERS}&required&format=env", root) == 200
         deletion = t.DeleteRangeRequest(b"base/", b"base0")
-        probe = t.PolicyValidateRequest(deletes=[deletion], readers_only=True)
+        probe = t.CheckRequest(deletes=[deletion], is_planned=True)
         *optional, required = sorted(
-            (await host.call("policy_validate", probe, dev)).warnings,
+            texts(await host.call("check", probe, dev)),
             key=lambda warning: "reading it fails" in warning,
         )
         assert len(optional) == 3, "one reader of the URL, and two instances"
@@ -232,8 +233,6 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     assert await patch(client, "prod/", {"db": {"host": "db2"}}) == []
     (warning,) = await patch(client, "base/", {"db": {"host": "new"}})
     assert warning.endswith("overridden by prod/db/host")
-    applied = t.PolicyValidateRequest([t.PutRequest(b"base/db/host", b"new")], types_only=True)
-    assert (await host.call("policy_validate", applied)).warnings == [warning]
 
     await client("PUT", "/v1/config?prefix=base/&format=json&whole", b'{"db.host": "a", "n": 1}')
     assert await patch(client, "base/", {"n": 2}) == []
@@ -260,8 +259,8 @@ async def test_instance_counts_once_on_every_member_until_it_exits(cluster: Clus
     (warning,) = await patch(client, "base/", {"db": {"host": "a"}})
     assert "reads base/ + prod/: a changed value has no effect there" in warning
     deletes = [t.DeleteRangeRequest(b"services/db/a")]
-    probe = t.PolicyValidateRequest(deletes=deletes, readers_only=True)
-    assert (await leader.call("policy_validate", probe)).warnings == []
+    probe = t.CheckRequest(deletes=deletes, is_planned=True)
+    assert texts(await leader.call("check", probe)) == []
 
     await report(follower, t.Reporter([b"other/"], "b", "1"))
     await report(follower, reporter, remove=True)
@@ -283,8 +282,8 @@ async def test_override_of_a_secret_is_rejected_unless_it_is_secret_too(cluster:
     await patch(client, "base/", {"pin": "shared"})
     await patch(client, "host/", {"pin": "own"})
     await read(follower, f"{LAYERS}&prefix=host/&format=json")
-    put = t.PolicyValidateRequest([t.PutRequest(b"prod/pin", b"hunter2")], types_only=True)
-    (warning,) = (await leader.call("policy_validate", put)).warnings
+    put = t.CheckRequest([t.PutRequest(b"prod/pin", b"hunter2")])
+    (warning,) = texts(await leader.call("check", put))
     assert warning.startswith("prod/pin overrides the secret base/pin")
     assert warning.endswith("kvstore policy set prod/pin --secret")
     assert "hunter2" not in warning

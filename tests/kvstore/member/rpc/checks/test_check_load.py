@@ -8,8 +8,6 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.changes.checks.readers import check_atomic
-from kvstore.errors import KvError
 from kvstore.member.rpc.checks.put_check import PutCheck
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX
@@ -126,11 +124,3 @@ async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Clu
         assert {each.status for each in await burst} == {200}
         await asyncio.sleep(0.1)
     assert (counts, running) == ([1], [])
-
-
-async def test_too_many_keys_for_one_transaction_are_not_blamed_on_their_size() -> None:
-    readers = t.ConfigReadersResponse(readers=[t.ConfigReader(prefixes=[b"shop/"])])
-    host = mock.Mock(send=mock.AsyncMock(return_value=readers))
-    keys = [b"shop/%d" % each for each in range(t.BATCH_CHANGES_MAX + 1)]
-    with pytest.raises(KvError, match="at most 10,000 keys that are each valid, or pass --force"):
-        await check_atomic(host, t.ChangeRequest(b"shop/"), keys, 79)

@@ -31,7 +31,13 @@ async def store(cluster: Cluster) -> None:
 
 def assert_checked(cluster: Cluster, expected: object) -> None:
     for host in cluster.hosts:
-        assert {it for it in CHECKED | PLAIN if host.service.types.is_checked(*it)} == expected
+        gate = host.service.gate
+        checked = {
+            (key, value)
+            for key, value in CHECKED | PLAIN
+            if (gate.checks_deletion([key]) if value is None else gate.checks_put(key, value))
+        }
+        assert checked == expected
 
 
 @scenario()

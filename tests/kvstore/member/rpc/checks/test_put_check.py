@@ -5,13 +5,12 @@ from kvstore.documents.keys import CHECKED_PUTS_MAX, PREFIX_LEVELS_MAX
 from tests.kvstore.member.api.rest.document_writes import URL, shop
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
+from tests.support.findings import texts
 from tests.support.scenario import run_scenario
 
 
-def asking(*keys: str) -> t.PolicyValidateRequest:
-    return t.PolicyValidateRequest(
-        [t.PutRequest(it.encode(), b"1") for it in keys], types_only=True
-    )
+def asking(*keys: str) -> t.CheckRequest:
+    return t.CheckRequest([t.PutRequest(it.encode(), b"1") for it in keys])
 
 
 def test_warning_predicts_whether_a_format_fails() -> None:
@@ -29,14 +28,14 @@ def test_warning_predicts_whether_a_format_fails() -> None:
             *("shop/port/http", "whole/db.port", "shop/db.new", "shop/port", "shop/items[1]"),
             *("whole/db/port", "shop/PATH", "shop/db/PATH", "whole/PATH", "whole/db/PATH"),
         ):
-            response = await cluster.up[0].call("policy_validate", asking(key))
+            response = await cluster.up[0].call("check", asking(key))
             is_new = (await client("GET", f"/v1/kv/{key}")).status == 404
             await cluster.up[0].put(key.encode(), b"1")
             target = f"/v1/config?prefix={key.partition('/')[0]}/&format="
             failing = {
                 name for name in formats if (await client("GET", target + name)).status == 409
             }
-            text = "\n".join(response.warnings)
+            text = "\n".join(texts(response))
             assert {name for name in formats if f"in {name} format:" in text} == failing, key
             assert text.count("cannot serve") == ("properties" in failing), key
             broken += [key] if failing else []
@@ -51,9 +50,9 @@ def test_only_readable_keys_of_stored_files_are_compared() -> None:
     async def work(cluster: Cluster) -> None:
         client, host = await shop(cluster), cluster.up[0]
         await client("PUT", "/v1/kv/plain/a", b"1")
-        assert (await host.call("policy_validate", asking("plain/a/b"))).warnings == []
+        assert texts(await host.call("check", asking("plain/a/b"))) == []
         many = asking(*(f"shop/port/{number}" for number in range(CHECKED_PUTS_MAX + 1)))
-        *checked, last = (await host.call("policy_validate", many)).warnings
+        *checked, last = texts(await host.call("check", many))
         assert len(checked) == CHECKED_PUTS_MAX
         assert last.startswith("only the first")
         await add_user(host, "writer", (WRITE, b"shop/", b"shop0"))
@@ -61,8 +60,8 @@ def test_only_readable_keys_of_stored_files_are_compared() -> None:
         await enable(host)
         for name, count in (("writer", 0), ("reader", 1)):
             caller = await log_in(host, name)
-            response = await host.call("policy_validate", asking("shop/db.pin"), caller)
-            assert len(response.warnings) == count
+            response = await host.call("check", asking("shop/db.pin"), caller)
+            assert len(texts(response)) == count
 
     run_scenario(work, 1)
 
@@ -75,7 +74,7 @@ def test_file_is_looked_for_only_so_deep() -> None:
             await client("PUT", f"/v1/config?prefix={prefix}&format=yaml", b"port: 80")
             request = asking(f"{prefix}new/app.yaml")
             request.puts[0].value = b"{"
-            response = await cluster.up[0].call("policy_validate", request)
-            assert len(response.warnings) == count
+            response = await cluster.up[0].call("check", request)
+            assert len(texts(response)) == count
 
     run_scenario(work, 1)

@@ -9,6 +9,7 @@ from kvstore.types.unreadable_files import HIDDEN_WORKERS_WARNING
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, WRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status, upgraded
 from tests.support.cluster import Cluster
+from tests.support.findings import texts
 from tests.support.host import Host
 from tests.support.scenario import scenario
 
@@ -57,9 +58,9 @@ async def with_layer_users(cluster: Cluster) -> tuple[Host, CallContext]:
 
 
 async def warnings_for(host: Host, user: str, put: t.PutRequest = PASSWORDS) -> list[str]:
-    request = t.PolicyValidateRequest([put], readers_only=True)
-    response = await host.call("policy_validate", request, await log_in(host, user))
-    return [each for each in response.warnings if "secret file" in each]
+    request = t.CheckRequest([put], is_planned=True)
+    response = await host.call("check", request, await log_in(host, user))
+    return [each for each in texts(response) if "secret file" in each]
 
 
 @scenario(size=1)
@@ -68,8 +69,6 @@ async def test_writer_of_one_layer_is_warned_about_workers_without_details(
 ) -> None:
     host, root = await with_layer_users(cluster)
     await report(host, NGINX, root, revision=1, worker_access=[WORKERS])
-    assert await warnings_for(host, "editor") == [HIDDEN_WORKERS_WARNING]
-    await host.call("put", PASSWORDS, root)  # The command ``put`` asks after it has written.
     assert await warnings_for(host, "editor") == [HIDDEN_WORKERS_WARNING]
     assert await warnings_for(host, "writer") == [HIDDEN_WORKERS_WARNING]
     assert await warnings_for(host, "reader") == []

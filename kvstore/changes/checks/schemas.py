@@ -1,32 +1,53 @@
-"""Checks a plan against the schemas of its prefix policies before anything is written."""
+"""Checks a change against the schemas of its prefix policies before anything is written."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.draft import Draft
+from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.permissions import precedes_store
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
-from kvstore.changes.policies import Policies
-from kvstore.changes.reads import read_listing
-from kvstore.documents.keys import is_lock_key
-from kvstore.documents.planning.changes import PlannedChange, validation_of
-from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ErrorKind, KvError
-from kvstore.schemas.checker import ViolationError, checks_values
-from kvstore.schemas.missing import already_missing, describe_missing, removal_advice
-from kvstore.schemas.scope import PrefixValues
-from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.types import calls
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import escape_bytes, escape_text
+lazy from kvstore.changes.draft import Draft
+lazy from kvstore.changes.policies import Policies
+lazy from kvstore.changes.reads import read_listing
+lazy from kvstore.documents.keys import is_lock_key
+lazy from kvstore.documents.planning.changes import PlannedChange, validation_of
+lazy from kvstore.documents.planning.listing import Listing
+lazy from kvstore.schemas.checker import ViolationError, checks_values
+lazy from kvstore.schemas.missing import already_missing, describe_missing, removal_advice
+lazy from kvstore.schemas.scope import PrefixValues
+lazy from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+lazy from kvstore.schemas.validator import PolicyValidator
 
 LOCAL_SECONDS: Final = 60.0
 """The CPU time limit for checking one policy's rules that span keys in a command."""
 
 
-async def check_schemas(host: Host, draft: Draft) -> list[str]:
+async def _violations(change: Change) -> AsyncIterator[t.Notice]:
+    try:
+        if change.draft is None:
+            await _validate_puts(change)
+        else:
+            for text in await _validate_plan(change.host, change.draft):
+                yield t.Notice.warning(t.NoticeKind.REQUIRED_KEY, escape_text(text))
+    except ViolationError as error:
+        yield Refusal.of(t.NoticeKind.VIOLATION, error)
+
+
+async def _validate_puts(change: Change) -> None:
+    request = t.PolicyValidateRequest(change.writes.puts, hints=change.writes.hints)
+    result = await change.reader.read_extension(request, t.PolicyValidateResponse)
+    if result.violations:
+        raise ViolationError(result.violations)
+
+
+async def _validate_plan(host: Host, draft: Draft) -> list[str]:
     """Validate the new values, and the rules that span keys on the result. Return the warnings.
 
     Raises:
@@ -73,9 +94,6 @@ def _check_locally(
     policy: t.Policy, listing: Listing, policies: Policies, changes: Sequence[PlannedChange]
 ) -> list[t.Violation]:
     """Check the rules that span keys as a member would, for changes that no request can hold."""
-    # Imported lazily: jsonschema is slow to load.
-    from kvstore.schemas.validator import PolicyValidator
-
     values: dict[bytes, bytes | None] = {
         key: item.value for key, item in listing.items.items() if not is_lock_key(key, item.lease)
     }
@@ -125,3 +143,6 @@ async def _validate(
         error.lines = lines
         raise error
     return response.warnings
+
+
+CHECK: Final = Check(_violations, precedes_store)

@@ -1,14 +1,12 @@
-"""The check and the advice for confidential values that no secret policy covers."""
+"""The advice for confidential values that no secret policy covers."""
 
-import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, repeat
 
 from kvstore import types as t
-from kvstore.changes.errors import conflict, how_to_unmask
 from kvstore.changes.policies import Policies
 from kvstore.documents.type_markers import is_marker
-from kvstore.errors import ErrorKind
-from kvstore.util.quoting import NAMES_MAX, escape_bytes, some_of
+from kvstore.util.quoting import NAMES_MAX, command, escape_bytes, some_of
 
 
 def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) -> Iterator[str]:
@@ -25,8 +23,8 @@ def unmasked_warnings(keys: Iterable[bytes], evidence: str, policies: Policies) 
 
 def masking_advice(key: bytes) -> str:
     """Give the command that makes a key secret."""
-    command = f"kvstore policy set {shlex.quote(escape_bytes(key))} --secret"
-    return f"to mask it, run as root or its admin: {command}"
+    masking = command("kvstore", "policy", "set", key, "--secret")
+    return f"to mask it, run as root or its admin: {masking}"
 
 
 def describe_neighbors(
@@ -43,21 +41,11 @@ def describe_neighbors(
     )
 
 
-def needs_consent(request: t.ChangeRequest) -> bool:
-    """Check whether unmasking a secret rejects a request. A revert only repeats stored values."""
-    return not request.unmask and request.revert is None
-
-
-def check_masked(request: t.ChangeRequest, response: t.ChangeResponse) -> None:
-    """Turn the notices about secrets that get an unmasked key into a rejection, or into notes."""
-    exposed = [each for each in response.notices if each.kind == t.NoticeKind.UNMASKS_SECRET]
-    if exposed and needs_consent(request):
-        response.notices = [each for each in response.notices if each not in exposed]
-        problems = ". ".join(each.text for each in exposed)
-        detail = f"{problems}. Nothing was written; to store it unmasked, {how_to_unmask(request)}"
-        raise conflict(ErrorKind.UNMASKS_SECRET, detail)
-    for each in exposed if request.unmask else ():
-        each.level = "note"
+def unmasked_findings(secrets: Mapping[bytes, bytes], relation: str) -> list[t.Notice]:
+    """Return a finding for each key that stands for a secret. ``relation`` is a verb."""
+    texts = chain(describe_unmasked(secrets, relation), repeat(""))
+    kind = t.NoticeKind.UNMASKS_SECRET
+    return [t.Notice("warning", kind, text, key) for key, text in zip(secrets, texts, strict=False)]
 
 
 def describe_unmasked(secrets: Mapping[bytes, bytes], relation: str) -> list[str]:

@@ -1,0 +1,29 @@
+"""Keeps the deletion of a prefix from covering more keys than it names."""
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.client.neighbors import check_neighbors
+from kvstore.errors import KvError
+from kvstore.types.batch import nested_operations
+from kvstore.types.prefixes import check_all_keys
+
+
+async def _too_wide(change: Change) -> AsyncIterator[t.Notice]:
+    request, batch = change.request, change.whole
+    force = "'kvstore del --force'" if request.for_console else "--force ('force' in the API)"
+    operations = nested_operations([*batch.success, *batch.failure])
+    for delete in filter(None, (each.request_delete_range for each in operations)):
+        try:
+            if (delete.key, delete.range_end) == (b"\0", t.OPEN_END):
+                check_all_keys(b"", all_keys=request.all_keys, spelling="'all_keys'")
+            if not request.force:
+                await check_neighbors(change.host.send, delete, force=force)
+        except KvError as error:
+            yield Refusal.of(t.NoticeKind.NEIGHBOR, error)
+            return
+
+
+CHECK: Final = Check(_too_wide, lambda change: change.draft is None)

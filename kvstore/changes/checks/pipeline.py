@@ -1,0 +1,148 @@
+"""Runs the checks in ``table.py`` on a change, and decides whether it may be written."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.rule import Level, Override, Rule, Unfinished
+from kvstore.changes.checks.table import RULES
+from kvstore.changes.consequences.reader import checked
+from kvstore.changes.errors import conflict, how_to_force, how_to_unmask, some_keys
+from kvstore.changes.exemptions import Exemption
+from kvstore.errors import Code, KvError
+from kvstore.util.cycles import copy_of
+from kvstore.util.quoting import escape_bytes, escape_text
+
+_BY_KIND: Final = frozendict({rule.kind: rule for rule in RULES})
+_BY_CHECK: Final = frozendict({rule.check: rule for rule in RULES})
+"""The checks in the order of their first rows, each with its last row."""
+
+
+async def run_checks(change: Change) -> list[t.Notice]:
+    """Return the findings about a change.
+
+    Raises:
+        KvError: A check that must finish could not.
+    """
+    findings: list[t.Notice] = []
+    for check, rule in _BY_CHECK.items():
+        if _applies(check, rule, change):
+            new = await _run(rule, change)
+            findings += new
+            rejecting = _rejecting(new, change)
+            change.is_objected |= bool(rejecting)
+            if any(each.level is Level.ENDS for each in rejecting):
+                break
+    return findings
+
+
+def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeResponse) -> None:
+    """Add the findings to a response as notices, or raise the one that rejects the change.
+
+    Raises:
+        KvError: The rejection. ``response.rejection`` then says what overrides it.
+    """
+    rejecting = _rejecting(findings, change)
+    if not rejecting:
+        response.notices += _notices(findings, change)
+        return
+    rule = next((each for each in rejecting if each.level is Level.ENDS), rejecting[0])
+    own = [each for each in findings if each.kind == rule.kind and each.text]
+    shown = own[rule.wording.shown] if rule.wording else []
+    hidden = {id(each) for each in own} - {id(each) for each in shown}
+    if rule.level is Level.ENDS and change.draft is None:
+        # If the store rejects a batch, none of its harm happens.
+        kinds = {each.kind for each in rejecting}
+        hidden = {id(each) for each in findings if each.kind in kinds}
+    response.notices += _notices([each for each in findings if id(each) not in hidden], change)
+    response.rejection = t.Rejection(
+        is_forceable=_override(rule, change) is Override.FORCE,
+        needs_unmask=any(each.override is Override.UNMASK for each in rejecting),
+    )
+    raise _error(rule, own, change, response.prefix)
+
+
+def _applies(check: Check, rule: Rule, change: Change) -> bool:
+    if check.prefixes and not any(map(change.writes.touches, check.prefixes)):
+        return False
+    # A check need not run for a refusal that would be neither raised nor shown.
+    is_moot = rule.wording is None and (
+        change.exemptions.get(rule.kind) is Exemption.IGNORE or _is_overridden(rule, change)
+    )
+    return not is_moot and check.applies(change)
+
+
+async def _run(rule: Rule, change: Change) -> list[t.Notice]:
+    question, source = rule.check.question, rule.check.run(change)
+    if rule.unfinished is Unfinished.WARN:
+        return await checked(rule.kind, question, source)
+    findings: list[t.Notice] = []
+    try:
+        async for each in source:
+            findings.append(each)  # noqa: PERF401 - it may fail later
+    except KvError as error:
+        if rule.unfinished is Unfinished.FAIL or error.code is not Code.RESOURCE_EXHAUSTED:
+            raise
+        text = f"cannot check {question}: {escape_text(error.message)}"
+        findings.append(t.Notice.warning(rule.kind, text))
+    return findings
+
+
+def _rejecting(findings: Sequence[t.Notice], change: Change) -> list[Rule]:
+    """Return the rules for which some findings reject a change, in the table's order."""
+    kinds = {each.kind for each in findings}
+    return [
+        rule
+        for rule in (RULES if kinds else ())
+        if rule.kind in kinds
+        and rule.level is not Level.ADVISES
+        and change.exemptions.get(rule.kind) in (None, Exemption.FORCE)
+        and not _is_overridden(rule, change)
+    ]
+
+
+def _override(rule: Rule, change: Change) -> Override | None:
+    return Override.FORCE if change.exemptions.get(rule.kind) is Exemption.FORCE else rule.override
+
+
+def _is_overridden(rule: Rule, change: Change) -> bool:
+    request = change.request
+    accepted = {Override.FORCE: request.force, Override.UNMASK: request.unmask, None: False}
+    return accepted[_override(rule, change)]
+
+
+def _notices(findings: Sequence[t.Notice], change: Change) -> list[t.Notice]:
+    """Return the findings as the caller sees them. One without a text only names a key."""
+    notices = []
+    for each in findings:
+        rule = _BY_KIND.get(each.kind)
+        if isinstance(each, Refusal):
+            if change.exemptions.get(each.kind) is Exemption.WARN:
+                notices.append(t.Notice.warning(each.kind, each.text))
+        elif each.text:
+            is_intended = rule and rule.override is Override.UNMASK and change.request.unmask
+            notices.append(replace(each, level="note") if is_intended else each)
+    return notices
+
+
+def _error(rule: Rule, findings: Sequence[t.Notice], change: Change, prefix: bytes) -> KvError:
+    first = findings[0]
+    if isinstance(first, Refusal):
+        return copy_of(first.error)
+    assert rule.error is not None, "only a refusal has its own error"
+    assert rule.wording is not None, "only a refusal has its own text"
+    advise = how_to_unmask if rule.override is Override.UNMASK else how_to_force
+    others = len(findings) - 1
+    detail = rule.wording.template.format(
+        first=first.text,
+        all=". ".join(each.text for each in findings),
+        keys=some_keys([each.key for each in findings]),
+        more=rule.wording.more.format(count=len(findings), others=others) if others else "",
+        prefix=escape_bytes(prefix),
+        override=advise(change.request),
+    )
+    is_conflict = rule.error.code is Code.FAILED_PRECONDITION
+    return conflict(rule.error, detail) if is_conflict else rule.error.detailed(detail)

@@ -1,0 +1,38 @@
+"""The problems that a source has found while it planned."""
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from kvstore import types as t
+from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.errors import ChangeConflictError
+from kvstore.errors import ErrorKind
+from kvstore.util.quoting import command
+
+
+async def _objection(change: Change) -> AsyncIterator[t.Notice]:
+    if error := change.planned.objection:
+        yield Refusal.of(t.NoticeKind.SOURCE, error)
+
+
+async def _doubt(change: Change) -> AsyncIterator[t.Notice]:
+    if error := change.planned.doubt:
+        yield Refusal.of(t.NoticeKind.DOUBTFUL_SOURCE, error)
+
+
+async def _emptying(change: Change) -> AsyncIterator[t.Notice]:
+    plan = change.planned.plan
+    if plan.is_emptying and not change.planned.may_empty:
+        deletion = command("kvstore", "del", "--prefix", plan.prefix)
+        problem = (
+            "there are no keys to apply, and --prune would delete all "
+            f"{len(change.writes.deletes)}: use '{deletion}' if that is intended, or empty a layer "
+            "that is still read with 'kvstore edit --prefix'"
+        )
+        error = ChangeConflictError(problem, ErrorKind.DELETES_ALL)
+        yield Refusal.of(t.NoticeKind.DELETES_ALL, error)
+
+
+OBJECTION: Final = Check(_objection, Change.has_plan)
+DOUBT: Final = Check(_doubt, Change.has_plan)
+EMPTYING: Final = Check(_emptying, Change.has_plan)
