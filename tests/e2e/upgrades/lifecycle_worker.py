@@ -1,10 +1,15 @@
 """A Python worker that reports and registers until its input ends, on any release's source."""
 
 import asyncio
+import importlib
 import sys
 
 import kvstore
-from kvstore.client.settings.config_feed import ConfigFeed
+
+try:
+    from kvstore.client.settings.config_feed import ConfigFeed
+except ModuleNotFoundError:  # The module has another path in 0.14.0.
+    ConfigFeed = importlib.import_module("kvstore.client.recipes.config_feed").ConfigFeed  # type: ignore[misc]
 
 TTL_SECONDS = 300
 """So long that no heartbeat can hide a late reaction."""

@@ -14,8 +14,12 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from kvstore.client.settings.config_feed import ConfigView
 from kvstore.tools.programs.feed import Rejected
+
+try:
+    from kvstore.client.settings.config_view import ConfigView
+except ModuleNotFoundError:  # The module has another path up to 0.14.0.
+    ConfigView = importlib.import_module("kvstore.client.recipes.config_feed").ConfigView  # type: ignore[misc]
 
 CHANGES = {"os.rename", "os.remove", "os.mkdir", "os.rmdir", "os.chmod", "os.chown"}
 
