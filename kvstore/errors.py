@@ -382,13 +382,13 @@ class ErrorKind(enum.Enum):
 
     def error(self) -> KvError:
         """Create an exception of this kind. Instances carry tracebacks, so they are not shared."""
-        message = self.message or self.label.replace("_", " ")
-        return KvError(self.code, message, retryable=self in RETRYABLE, kind=self.label)
+        text = self.message or self.label.replace("_", " ")
+        return KvError(self.code, text, retryable=self in RETRYABLE, kind=self.label)
 
     def detailed(self, detail: str, *, hint: str = "") -> KvError:
         """Create an exception with details in its message, where etcd's clients show them."""
-        message = f"{self.message}: {detail}" if self.message else detail
-        return KvError(self.code, message, hint=hint, kind=self.label)
+        text = f"{self.message}: {detail}" if self.message else detail
+        return KvError(self.code, text, hint=hint, kind=self.label)
 
     def matches(self, error: KvError) -> bool:
         """Return whether an error is of this kind."""
