@@ -39,7 +39,8 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
         try:
             draft = await plan_source(host, request)
         except ShapeError as error:
-            raise ChangeConflictError(f"cannot edit these keys as one document: {error}") from None
+            problem = f"cannot edit these keys as one document: {error}"
+            raise ChangeConflictError(problem, ErrorKind.NOT_A_DOCUMENT) from None
         except (FormatError, ConfigError) as error:
             if not request.returns_rejection:
                 raise
