@@ -7,7 +7,11 @@ import pytest
 from kvstore.client import Client, attributed, op
 
 A = "http://a:1"
-WRITTEN = '{"header": {"revision": "2"}, "succeeded": true}'
+WRITTEN = (
+    '{"header": {"revision": "2"}, "succeeded": true,'
+    ' "result": {"responses": [{"response_delete_range": {}}]}}'
+)
+"""A response to any of these writes. The engine makes the deletion of a prefix."""
 MESSAGE = "größer, 100%\r\nX-Other: 1"
 
 
