@@ -32,6 +32,7 @@ from kvstore.member.node.membership.leader_priority import LeaderPriority
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.node.membership.peer_handler import PeerHandler
 from kvstore.member.node.membership.peer_links import PeerLinks
+from kvstore.member.node.membership.peer_releases import PeerReleases
 from kvstore.member.node.membership.peer_set import PeerSet
 from kvstore.member.node.membership.planned_transfers import PlannedTransfers
 from kvstore.member.node.membership.reachability import Reachability
@@ -323,6 +324,7 @@ class Coordination:
                 self.priority.on_link,
                 self.transfer.on_link,
                 ElectionHistory(peers, core.driver.elections).on_link,
+                PeerReleases(view, peers).on_link,
             ),
         )
 

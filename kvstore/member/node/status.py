@@ -11,6 +11,7 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.apply.members import MemberList
 from kvstore.types import MemberId
 from kvstore.types.maintenance import COMMITS_STALLED
+from kvstore.version import KVSTORE_VERSION
 from raft.types import NodeId, Role
 
 
@@ -31,6 +32,7 @@ class NodeStatus:
         stalled_at: The commit index, while there is a leader but pending entries do not commit.
         is_stalled: Whether this member has a leader, but has stopped applying its writes.
         diverged: The peers that announced that they stop because their state has diverged.
+        peer_releases: The release that each peer last reported. One of 0.14.0 reports none.
         is_encrypted: Whether new files in the data directory are encrypted.
         is_stopping: Whether this member is shutting down, although it may still serve clients.
         fresh_until: The time at which a replica becomes stale; None on voters and learners.
@@ -64,6 +66,7 @@ class NodeStatus:
         self.stalled_at: int | None = None
         self.is_stalled = False
         self.diverged: set[int] = set()
+        self.peer_releases: dict[int, str] = {}
         self.is_encrypted = False
         self.is_stopping = False
         self.fresh_until: float | None = None
@@ -116,6 +119,11 @@ class NodeStatus:
     def others(self) -> list[int]:
         """The sorted IDs of the other members."""
         return [int(each) for each in sorted(self.roster.members) if each != self.member_id]
+
+    @property
+    def may_have_other_release(self) -> bool:
+        """Whether some other member is not known to run this release."""
+        return any(self.peer_releases.get(each) != KVSTORE_VERSION for each in self.others)
 
     @property
     def is_learner(self) -> bool:
