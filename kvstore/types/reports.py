@@ -210,7 +210,8 @@ class ConfigReportRequest(Record):
         max_down: The count or percentage of instances that may be down; empty for the default.
         program: A string that is equal for instances that run the same program.
         service: Its registration, as ``SERVICE/INSTANCE``, or as ``SERVICE`` if it is registered
-            under the reporter's name. It is ignored unless the caller may read that key.
+            under the reporter's name. It is ignored unless the caller may read that key, and
+            decides the instance's group only if the caller may write it.
         unready: Why the program is no longer ready, although it applied the view, or why it is
             not ready yet with the candidates that it is loading.
         kept_files: The deleted keys whose files the program still has, without their prefixes and
@@ -219,6 +220,8 @@ class ConfigReportRequest(Record):
         worker_access: The same for each user of the workers of a main process that stays root.
             Members store ``WORKER_USERS_MAX``.
         stopping: Whether an instance that takes turns has begun to exit, and so counts as down.
+        pending_service: The ``service`` that it will name once it has started. Until then, this
+            decides its group.
     """
 
     reporter: Reporter | None = None
@@ -239,6 +242,7 @@ class ConfigReportRequest(Record):
     file_access: FileAccess | None = None
     worker_access: list[FileAccess] = []
     stopping: bool = False
+    pending_service: str = ""
 
     def __repr__(self) -> str:
         return masked(self, "error", "unready")
@@ -315,6 +319,18 @@ class InstanceHealth(StoredRecord):
         return self.state in (HEALTH_EJECTED, HEALTH_FAILING)
 
 
+class InstanceOwner(StoredRecord):
+    """Who an instance belongs to, by its reporter's permissions. This decides its group.
+
+    Attributes:
+        service: The service that it names, if its reporter may register it there.
+        team: The name prefix of its team, if it has one.
+    """
+
+    service: str = ""
+    team: str = ""
+
+
 def with_registration(name: str, key: str) -> str:
     """Name an instance, as in ``host-41 [web/10.0.0.7:80]`` if it registered under another name."""
     registration = key.partition("/")[2]
@@ -345,6 +361,7 @@ class InstanceReport(StoredRecord):
         kept_files: As in ``ConfigReportRequest``.
         file_access: As in ``ConfigReportRequest``.
         worker_access: As in ``ConfigReportRequest``, but empty in listings.
+        owner: Its service and team. It is unset if a member of 0.14.0 stored or listed the report.
     """
 
     id: str = ""
@@ -371,6 +388,7 @@ class InstanceReport(StoredRecord):
     kept_files: list[str] = []
     file_access: FileAccess | None = None
     worker_access: list[FileAccess] = []
+    owner: InstanceOwner | None = None
 
     @property
     def service(self) -> str:

@@ -111,7 +111,7 @@ class Canary(StoredRecord):
 
     @property
     def group(self) -> str:
-        """Equal for the canaries that have the same prefixes and the same registered service."""
+        """The ID of its group; see ``kvstore/rollouts/groups.py``."""
         return self.service
 
 

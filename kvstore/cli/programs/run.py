@@ -415,9 +415,10 @@ def _turns(
     restart_seconds = options.stop_seconds + options.min_uptime_seconds
     restart_seconds += 0 if readiness is None else options.ready_seconds
     restart_seconds += options.min_drain if registrar is None else registrar.drain_seconds
+    service = "" if registrar is None else registrar.name or registrar.service
     try:
         # A rejected change needs a second restart within the same turn.
-        turns = Turns(shlex.join(options.command), 2 * restart_seconds, max_down)
+        turns = Turns(shlex.join(options.command), 2 * restart_seconds, max_down, service)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--max-down") from error
     return None if options.reloads else turns

@@ -33,13 +33,18 @@ class Turns:
         program: Identifies the program, such as its command line. Only a hash is sent.
         hold_seconds: The longest time that a restart may take.
         max_down: How many instances may be down at a time, as a count or a percentage.
+        service: The registration that the instance will name once it has started, if any.
 
     Raises:
         ValueError: ``max_down`` is invalid.
     """
 
     def __init__(
-        self, program: str = "", hold_seconds: float = t.TURN_SECONDS, max_down: str = t.MAX_DOWN
+        self,
+        program: str = "",
+        hold_seconds: float = t.TURN_SECONDS,
+        max_down: str = t.MAX_DOWN,
+        service: str = "",
     ) -> None:
         if problem := t.max_down_problem(max_down):
             raise ValueError(problem)
@@ -47,6 +52,7 @@ class Turns:
         self._program = hashlib.blake2b(text, digest_size=8).hexdigest()
         self._hold_seconds = math.ceil(min(max(hold_seconds, 1), t.TURN_SECONDS_MAX))
         self._max_down = max_down
+        self._service = service
         self._lock = threading.Lock()
         self._wake: Callable[[], None] | None = None
         self._clock: Callable[[], float] = time.monotonic
@@ -118,6 +124,7 @@ class Turns:
         report.reload, report.program = t.RELOAD_RESTART, self._program
         report.hold_seconds, report.max_down = self._hold_seconds, self._max_down
         report.stopping = self._is_stopping
+        report.pending_service = "" if report.service else self._service
         with self._lock:
             report.turn = "" if self._must_release or report.remove else self._turn
 

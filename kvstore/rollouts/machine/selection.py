@@ -1,7 +1,6 @@
 """The choice of canaries.
 
-Steps count per *group*: the instances that have the same prefixes and the same registered service,
-if any. A *service* is always a name under ``services/``.
+Steps count per *group*, which is usually a service; see ``groups.py``.
 
 For example, with the steps ``1,50%``, ten instances of ``shop`` and three of ``mail``, the first
 step chooses one of each. The second adds four of ``shop`` and one of ``mail``.
@@ -17,6 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 import kvstore.types as t
+from kvstore.rollouts.groups import Group, group_of
 
 LEFTOVER_MS: Final = 600_000
 """How long after a rollback the gateways may still count the failures that caused it."""
@@ -100,7 +100,7 @@ def _groups(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[_Group]
     """Divide the instances that read the changed keys into groups."""
     affected = [instance for instance in status.instances if instance.affected]
     group_ids = _group_ids(rollout, affected)
-    # Prefer a canary's current group, because rollouts that 0.5.0 stored have other IDs.
+    # Prefer a canary's current group, because the recorded one may be from another release.
     canary_counts = Counter(group_ids.get(canary.id, canary.group) for canary in rollout.canaries)
     canary_ids = {canary.id for canary in rollout.canaries}
     uncovered_keys = _uncovered_keys(rollout, affected)
@@ -149,30 +149,30 @@ def _preference(
 
 
 def _group_ids(rollout: t.Rollout, instances: Sequence[t.InstanceReport]) -> dict[str, str]:
-    """Map each instance's ID to its group's ID.
-
-    Instances of one program that differ only in a last, per-host prefix form one group. For
-    example, ``config/shop/`` + ``hosts/a/`` and ``config/shop/`` + ``hosts/b/``. The last prefix
-    counts as per-host if no other instance of the service has the same prefixes.
-    """
-    sizes = Counter((instance.service, *instance.prefixes) for instance in instances)
+    """Map each instance's ID to its group's ID."""
+    if any(instance.owner is None for instance in instances):
+        # Members of 0.14.0 confirm no owners. Using the others' would split a group by member.
+        instances = [replace(instance, owner=None) for instance in instances]
+    sizes = Counter(map(group_of, instances))
     recorded_ids = {canary.group for canary in rollout.canaries}
     group_ids: dict[str, str] = {}
     for instance in instances:
-        group_id = _hash_group(instance.prefixes, instance.service)
-        program = instance.program or instance.service
-        is_alone = sizes[instance.service, *instance.prefixes] == 1
+        group = group_of(instance)
         # An instance whose only peer is a missing canary stays in that canary's group.
-        if program and is_alone and group_id not in recorded_ids:
-            group_id = _hash_group((instance.prefixes[:-1], program), instance.service)
-        group_ids[instance.id] = group_id
+        is_alone = sizes[group] == 1 and _hash_group(group) not in recorded_ids
+        # Without a program or a name in common, two services might share one canary.
+        if is_alone and (instance.program or instance.service):
+            group = group_of(instance, is_alone=True)
+        group_ids[instance.id] = _hash_group(group)
     return group_ids
 
 
-def _hash_group(identity: object, service: str) -> str:
+def _hash_group(group: Group) -> str:
     """Compute a group's ID. Rollout records store it, so the hashed text must not change."""
-    text = repr((identity, service)) if service else repr(identity)
-    return hashlib.blake2b(text.encode(), digest_size=4).hexdigest()
+    prefixes = list(group.prefixes)
+    identity = prefixes if group.program is None else (prefixes, group.program)
+    text = repr((identity, group.service)) if group.service else repr(identity)
+    return hashlib.blake2b((group.team + text).encode(), digest_size=4).hexdigest()
 
 
 def _canary_target(size: str, instances: int) -> int:

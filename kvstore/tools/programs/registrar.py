@@ -67,7 +67,7 @@ class Registrar:
         **details: Any,
     ) -> None:
         self._transport = client.transport
-        self._service = service
+        self.service = service
         self._address = without_ipv4_brackets(address)
         self._options: dict[str, Any] = {"instance": instance, "ttl": ttl, "on_lost": self._warn}
         self._log = log
@@ -137,7 +137,7 @@ class Registrar:
         if not self._is_resolved and "://" in fields.get("health", ""):
             fields["health"] = "/" + fields["health"].partition("://")[2].partition("/")[2]
         value = msgspec.json.encode(fields | {"address": address}).decode()
-        instance = parse_instance(self._service, "", value)
+        instance = parse_instance(self.service, "", value)
         host, _, port = instance.address.rpartition(":")
         checked = f"{host}:{instance.check.port or port}"
         is_http2 = instance.protocol in ("h2c", "grpc") and checked == instance.address
@@ -187,7 +187,7 @@ class Registrar:
         registration = self._period.registration if self._period else None
         lease = registration.id if registration else 0
         # Without a route to the store, the address is still a wildcard, and names no instance yet.
-        key = SERVICES_TEXT + (self.name or f"{self._service}/unknown")
+        key = SERVICES_TEXT + (self.name or f"{self.service}/unknown")
         self._cancel_report()
         self._report = FailureReport(self._transport, key, lease, reason, self._log)
         self.deregister()
@@ -240,7 +240,7 @@ class Registrar:
     def _describe(self, error: KvError) -> str:
         if error.code != Code.PERMISSION_DENIED:
             return error.message
-        return f"{error.message}; grant readwrite on the prefix services/{self._service}/"
+        return f"{error.message}; grant readwrite on the prefix services/{self.service}/"
 
     def _leave(self, registration: ProgramRegistration, seconds: float | None) -> None:
         if registration.lost:
@@ -262,7 +262,7 @@ class Registrar:
         )
         self._is_resolved = True
         given = self._options | {name: each for name, each in details.items() if each or each == 0}
-        registration = ProgramRegistration(transport, self._service, self._address, **given)
+        registration = ProgramRegistration(transport, self.service, self._address, **given)
         registration.has_manual_drain = self.has_manual_drain
         self._latest = registration
         self.name = registration.key.partition("/")[2]
@@ -270,6 +270,6 @@ class Registrar:
 
     def _warn(self) -> None:
         self._log(
-            f"{self._service}: the registration may have expired; "
+            f"{self.service}: the registration may have expired; "
             "it will be restored when a member responds"
         )

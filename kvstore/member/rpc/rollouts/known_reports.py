@@ -7,6 +7,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.rollouts.pools import Pool
 from kvstore.store.auth.identity import Identity
 
 KNOWN_MAX: Final = 20_000
@@ -18,7 +19,7 @@ class KnownReport(msgspec.Struct, gc=False):
     """A request, and the stored report that it produces for one identity.
 
     Attributes:
-        auth_revision: The version of the permissions, on which the report's registration depends.
+        auth_revision: The version of the permissions, which decide its registration and owner.
         pools: The instance's pools of restart turns.
         is_drained: Whether it was drained, on which its place in those pools depends.
         outage_round: Its round in those pools, as of the revision ``counted_at``.
@@ -29,7 +30,7 @@ class KnownReport(msgspec.Struct, gc=False):
     auth_revision: int
     report: t.InstanceReport
     record: t.KeyValue
-    pools: list[bytes]
+    pools: list[Pool]
     is_drained: bool
     outage_round: int = 0
     counted_at: int = 0

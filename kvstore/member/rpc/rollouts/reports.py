@@ -14,11 +14,13 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.views import ConfigViews, SharedResult, checked
 from kvstore.member.rpc.records.rollouts import encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.known_reports import KnownReport, KnownReports
+from kvstore.member.rpc.rollouts.owners import owner_of, registration_key
+from kvstore.member.rpc.rollouts.pools import pools_of
 from kvstore.member.rpc.rollouts.renewal import JointRenewal
 from kvstore.member.rpc.rollouts.report_writer import ReportWriter
 from kvstore.member.rpc.rollouts.sender import Sender
 from kvstore.member.rpc.rollouts.transactions import delete, put
-from kvstore.member.rpc.rollouts.turns import TurnKeeper, pools_of
+from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.member.rpc.rollouts.workers import EXITS, new_report
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import read_coverage
@@ -26,7 +28,6 @@ from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.file_access import WORKER_USERS_MAX
-from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.reports import KEPT_FILE_LENGTH_MAX, KEPT_FILES_MAX
 
 REPORTS_PER_USER_MAX: Final = 20_000
@@ -154,6 +155,8 @@ class Reports:
         report.reload, report.address = request.reload, caller.address
         report.program = request.program
         report.registration = self._registration(request.service, report.name, identity)
+        named = request.service or request.pending_service
+        report.owner = owner_of(access.backend.machine.auth, identity, report, named)
         record = access.store.get(key)
         previous = report_in(record) if record is not None and record.lease else None
         if previous is not None and previous.processes != report.processes:
@@ -167,7 +170,7 @@ class Reports:
         await self._fill(report, request, previous)
         if not lease:
             return await self._create(key, report, request, is_new=record is None)
-        pools, is_drained = pools_of(report, request), self._turns.is_drained(report)
+        pools, is_drained = pools_of(access, report), self._turns.is_drained(report)
         if report == previous:
             self._routine.discard(key)
             if self._is_periodic(request, caller):
@@ -195,7 +198,7 @@ class Reports:
                 if is_new:
                     await self._check_count(report.user)
                 await self._update(key, report, request, None, None)
-                pools = pools_of(report, request)
+                pools = pools_of(self._access, report)
                 return self._response(report, self._turns.outage_round(report, request, pools))
             finally:
                 self._first.pop(key, None)
@@ -282,8 +285,11 @@ class Reports:
             if previous.error and not previous.rollout:
                 report.revision = previous.applied_revision
 
-        # A removal does not name the service, in whose pool the instance has keys too.
-        leaving = replace(report, registration=previous.registration) if previous else report
+        # A removal does not repeat the fields that decide the instance's pools.
+        leaving = report
+        if previous is not None:
+            leaving = replace(report, registration=previous.registration, program=previous.program)
+            leaving.owner = previous.owner or report.owner
 
         def build(stopped: list[t.RequestOp], lease_now: int) -> t.TxnRequest:
             operations = [put(EXITS + report.processes[0].encode(), encode(report), lease_now)]
@@ -298,7 +304,7 @@ class Reports:
         try:
             if lease:
                 await self._access.renew(lease, request.ttl)
-            stopped = await self._turns.stop(previous, request)
+            stopped = await self._turns.stop(previous)
             await self._write(report.user, partial(build, stopped), lease, request.ttl)
         except KvError as error:
             if error.code is not Code.RESOURCE_EXHAUSTED or not lease:
@@ -337,8 +343,7 @@ class Reports:
         """Return the key that a report names, unless its health is hidden from the caller."""
         if not named:
             return ""
-        service, _, name = named.partition("/")
-        key = f"{SERVICES_TEXT}{service}/{name or instance}"
+        key = registration_key(named, instance)
         readable = read_coverage(self._access.backend.machine.auth, identity)
         return key if readable.covers(key.encode()) else ""
 
@@ -420,7 +425,8 @@ def _checked(request: t.ConfigReportRequest) -> t.Reporter:
         ",0123456789abcdef"
     ):
         problem = "rollout must be copied from the view"
-    if problem := problem or t.service_problem(request.service) or _turn_problem(request):
+    problem = problem or t.service_problem(request.service or request.pending_service)
+    if problem := problem or _turn_problem(request):
         raise KvError(Code.INVALID_ARGUMENT, problem)
     return reporter
 

@@ -1,8 +1,6 @@
 """Restart turns, which limit how many instances are down at a time.
 
-An instance belongs to a *pool* for its list of prefixes, and within that to one for its program and
-one for its registered service. It gets a turn when all have room. If no other instance has its
-prefixes, the last may be its host's own layer, so its program's pool without that one counts too.
+An instance belongs to one or more *pools* (``pools.py``), and gets a turn when all have room.
 A drained instance serves nothing, so it does not add to the size of its service's pool.
 
 The state is in keys, so that any member can grant a turn, and
@@ -15,8 +13,8 @@ counting them takes logarithmic time::
     __kvstore/turns/timers/<id>           the time limit of a turn, under a lease never renewed
 
 A stopped instance counts as down, because its service manager may be about to start it again. A new
-instance has a turn while it starts, and then takes the place of a stopped one. The pool for the
-prefixes has no stopped instances, or a periodic job would hold back the programs beside it.
+instance has a turn while it starts, and then takes the place of a stopped one. If it does not name
+its service yet, see ``unnamed_starts.py``.
 
 A turn can outlast the report of an instance that is killed; see ``killed_turns.py``.
 """
@@ -27,8 +25,10 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import RESULTS
-from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS, KilledTurns, key_part
+from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS, KilledTurns
+from kvstore.member.rpc.rollouts.pools import Pool, group_pools, pools_of
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
+from kvstore.member.rpc.rollouts.unnamed_starts import count_starts, start_keys, unnamed
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -87,25 +87,27 @@ class TurnKeeper:
             return []
         store, name = self._access.store, report.id.encode()
         is_stopping = request.stopping and not request.remove and _has_served(report)
-        is_wanted = {
-            b"all/": not (request.remove or is_stopping),
-            b"failing/": report.turn == t.TURN_WAITING and request.turn == t.TURN_FAILING,
-            b"down/": report.turn == t.TURN_DOWN,
-        }
-        pools = pools_of(report, request)
-        operations = self._killed.end(report, pools)
+        is_leaving, is_down = request.remove or is_stopping, report.turn == t.TURN_DOWN
+        is_failing = report.turn == t.TURN_WAITING and request.turn == t.TURN_FAILING
         # Every instance drains in its turn, and then counts as down instead.
-        is_uncounted = report.turn != t.TURN_DOWN and self.is_drained(report)
-        uncounted = _service_pool(report) + b"all/" if is_uncounted else None
+        is_drained = not is_down and self.is_drained(report)
+        is_wanted = dict.fromkeys(_keys_left_behind(report, previous), False)
+        is_starting = is_down and not _has_served(report)
+        is_wanted |= start_keys(report, is_starting=is_starting, is_leaving=is_leaving)
+        pools = pools_of(self._access, report)
         for pool in pools:
-            for kind, applies in is_wanted.items():
-                wanted = applies and pool + kind != uncounted
-                record = store.get(key := pool + kind + name)
-                if wanted and (record is None or record.lease != lease):
-                    operations.append(put(key, lease=lease))
-                elif not wanted and record is not None:
-                    operations.append(delete(key))
-        if is_stopping and report.turn != t.TURN_DOWN:
+            is_counted = not (is_leaving or (is_drained and pool.is_service))
+            is_wanted[pool.prefix + b"all/" + name] = is_counted
+            is_wanted[pool.prefix + b"failing/" + name] = is_failing
+            is_wanted[pool.prefix + b"down/" + name] = is_down
+        operations = self._killed.end(report, _prefixes(pools))
+        for key, wanted in is_wanted.items():
+            record = store.get(key)
+            if wanted and (record is None or record.lease != lease):
+                operations.append(put(key, lease=lease))
+            elif not wanted and record is not None:
+                operations.append(delete(key))
+        if is_stopping and not is_down:
             operations += _stopped(report, pools, lease)
         elif _has_served(report) and not (request.remove or _has_served(previous)):
             operations += self._replace_stopped(pools)
@@ -113,20 +115,18 @@ class TurnKeeper:
             operations.append(delete(TIMERS + name))
         return operations
 
-    async def stop(
-        self, previous: t.InstanceReport | None, request: t.ConfigReportRequest
-    ) -> list[t.RequestOp]:
+    async def stop(self, previous: t.InstanceReport | None) -> list[t.RequestOp]:
         """Return the operations that keep an exited instance down, given its last report."""
         # Otherwise an instance in a crash loop would hold back the others forever.
         if previous is None or previous.reload != t.RELOAD_RESTART or not _has_served(previous):
             return []
         lease = await self._access.grant(STOPPED_SECONDS)
-        return _stopped(previous, pools_of(previous, request), lease)
+        return _stopped(previous, pools_of(self._access, previous), lease)
 
-    def _replace_stopped(self, pools: list[bytes]) -> list[t.RequestOp]:
+    def _replace_stopped(self, pools: list[Pool]) -> list[t.RequestOp]:
         """Return the operations that remove one stopped instance from each pool."""
         operations = []
-        for stopped in (pool + b"stopped/" for pool in pools):
+        for stopped in (pool.prefix + b"stopped/" for pool in pools):
             first = t.RangeRequest(stopped, prefix_end(stopped), limit=1)
             if self._count(stopped) and (response := self._access.store.range_now(first)):
                 operations += [delete(each.key) for each in response.kvs]
@@ -140,22 +140,23 @@ class TurnKeeper:
         return item is not None and registered_status(item.key, item.value) == DRAINING
 
     def keeps_waiting(
-        self, report: t.InstanceReport, request: t.ConfigReportRequest, pools: list[bytes]
+        self, report: t.InstanceReport, request: t.ConfigReportRequest, pools: list[Pool]
     ) -> bool:
         """Return whether this member sees no turn to grant. If it lags, the next poll gets it."""
         must_sweep = self._access.backend.loop.time() >= self._sweep_at
         if report.turn != t.TURN_WAITING or report.rollout or must_sweep:
             return False
-        pools = self._limiting(report, pools)
-        return not (self._granting.isdisjoint(pools) and self._has_room(pools, request, {}))
+        pools = self._limiting(pools)
+        is_granting = not self._granting.isdisjoint(_prefixes(pools))
+        return is_granting or not self._has_room(report, pools, request, {})
 
     def outage_round(
-        self, report: t.InstanceReport, request: t.ConfigReportRequest, pools: list[bytes]
+        self, report: t.InstanceReport, request: t.ConfigReportRequest, pools: list[Pool]
     ) -> int:
-        """Return the group, from 1, in which an instance restarts if no member can grant turns."""
+        """Return the batch, from 1, in which an instance restarts if no member can grant turns."""
         if not pools:
             return 0
-        sizes = [(self._count(pool + b"all/"), pool) for pool in self._limiting(report, pools)]
+        sizes = [(self._count(pool + b"all/"), pool) for pool in _prefixes(self._shared(pools))]
         # The smallest pool is the one that is most easily down altogether.
         size, pool = min((each for each in sizes if each[0] > 1), default=sizes[0])
         rank = self._count(pool + b"all/", pool + b"all/" + report.id.encode())
@@ -165,42 +166,58 @@ class TurnKeeper:
         self, report: t.InstanceReport, request: t.ConfigReportRequest, write: Write
     ) -> bool:
         revision = self._access.store.revision
-        pools = self._limiting(report, pools_of(report, request))
+        pools = self._limiting(pools_of(self._access, report))
+        prefixes = _prefixes(pools)
         # Concurrent grants in one pool would only conflict, and the instance asks again soon.
-        if not self._granting.isdisjoint(pools):
+        if not self._granting.isdisjoint(prefixes):
             return False
-        self._granting.update(pools)
+        self._granting.update(prefixes)
         try:
             # A failing instance has nothing to lose, and one with candidates may be rolling back.
             is_urgent = request.turn == t.TURN_FAILING or report.rollout
-            killed = {} if is_urgent else await self._killed.count(report, pools)
-            if not self._has_room(pools, request, killed):
+            killed = {} if is_urgent else await self._killed.count(report, prefixes)
+            if not self._has_room(report, pools, request, killed):
                 return False
             report.turn = t.TURN_DOWN
             operations = await self._begin(report, request)
-            conditions = [_no_turn_since(revision, pool) for pool in pools]
+            conditions = [_no_turn_since(revision, prefix) for prefix in prefixes]
             return await write(conditions, operations)
         finally:
-            self._granting.difference_update(pools)
+            self._granting.difference_update(prefixes)
 
     def _has_room(
-        self, pools: list[bytes], request: t.ConfigReportRequest, killed: dict[bytes, int]
+        self,
+        report: t.InstanceReport,
+        pools: list[Pool],
+        request: t.ConfigReportRequest,
+        killed: dict[bytes, int],
     ) -> bool:
+        is_failing = request.turn == t.TURN_FAILING
         for pool in pools:
-            size, down = self._count(pool + b"all/"), self._count(pool + b"down/")
-            missing = killed.get(pool, 0)
+            prefix = pool.prefix
+            size, down = self._count(prefix + b"all/"), self._count(prefix + b"down/")
+            missing = killed.get(prefix, 0)
+            if pool.is_service:
+                missing += count_starts(self._access.store, report)
             # A rollback waits for stopped instances only if no other one would be left to serve.
-            if request.turn != t.TURN_FAILING and not (request.rollout and size - down > 1):
-                missing += self._count(pool + b"stopped/")
+            if not is_failing and not (request.rollout and size - down > 1):
+                missing += self._count(prefix + b"stopped/")
             if down + missing >= t.down_max(request.max_down, size + missing):
                 return False
-            if request.turn != t.TURN_FAILING and self._count(pool + b"failing/"):
-                return False
-        return True
+        return is_failing or not any(
+            self._count(pool.prefix + b"failing/") for pool in self._shared(pools)
+        )
 
-    def _limiting(self, report: t.InstanceReport, pools: list[bytes]) -> list[bytes]:
-        is_alone = len(report.prefixes) > 1 and self._count(pools[0] + b"all/") <= 1
-        return pools if is_alone else pools[:-1]
+    def _limiting(self, pools: list[Pool]) -> list[Pool]:
+        return [
+            pool
+            for pool in pools
+            if not pool.if_alone_in or self._count(pool.if_alone_in + b"all/") <= 1
+        ]
+
+    def _shared(self, pools: list[Pool]) -> list[Pool]:
+        """Return the limiting pools whose keys all members maintain, for the order of turns."""
+        return self._limiting([pool for pool in pools if pool.is_former] or pools)
 
     async def _begin(
         self, report: t.InstanceReport, request: t.ConfigReportRequest
@@ -208,7 +225,8 @@ class TurnKeeper:
         """Return the operations that store a turn until its time limit."""
         lease = await self._access.grant(request.hold_seconds or t.TURN_SECONDS)
         timer = put(TIMERS + report.id.encode(), lease=lease)
-        return [timer, *await self._killed.begin(report, pools_of(report, request), lease)]
+        prefixes = _prefixes(pools_of(self._access, report))
+        return [timer, *await self._killed.begin(report, prefixes, lease)]
 
     async def _is_aborted_now(self, report: t.InstanceReport) -> bool:
         """Return whether an instance has the candidates of a rollout that ``abort --now`` ended."""
@@ -244,8 +262,24 @@ def _has_served(report: t.InstanceReport | None) -> bool:
     return bool(report.applied_revision or (report.revision and not report.turn))
 
 
-def _stopped(report: t.InstanceReport, pools: list[bytes], lease: int) -> list[t.RequestOp]:
-    return [put(pool + b"stopped/" + report.id.encode(), lease=lease) for pool in pools[1:]]
+def _prefixes(pools: list[Pool]) -> list[bytes]:
+    return [pool.prefix for pool in pools]
+
+
+def _stopped(report: t.InstanceReport, pools: list[Pool], lease: int) -> list[t.RequestOp]:
+    name = b"stopped/" + report.id.encode()
+    return [put(pool.prefix + name, lease=lease) for pool in pools if pool.counts_stopped]
+
+
+def _keys_left_behind(report: t.InstanceReport, previous: t.InstanceReport | None) -> list[bytes]:
+    """Return the keys that an instance may have in other pools, if its group has just changed."""
+    if previous is None or (previous.owner, previous.service) == (report.owner, report.service):
+        return []
+    # If a member of 0.14.0 stored the previous report, the keys are from an even earlier one.
+    pools = group_pools(previous) + group_pools(unnamed(report))
+    kinds, name = (b"all/", b"failing/", b"down/"), report.id.encode()
+    keys = [pool.prefix + kind + name for pool in pools for kind in kinds]
+    return [*keys, *start_keys(previous, is_starting=False, is_leaving=True)]
 
 
 def _no_turn_since(revision: int, pool: bytes) -> t.Compare:
@@ -257,22 +291,3 @@ def _no_turn_since(revision: int, pool: bytes) -> t.Compare:
         mod_revision=revision + 1,
         range_end=prefix_end(down),
     )
-
-
-def pools_of(report: t.InstanceReport, request: t.ConfigReportRequest) -> list[bytes]:
-    """Return an instance's pools. The first is for its prefixes, and the last spans hosts."""
-    if report.reload != t.RELOAD_RESTART:
-        return []
-    prefixes, program = report.prefixes, request.program
-    pools = [_pool([prefixes]), _pool([prefixes, program])]
-    if report.service:
-        pools.append(_service_pool(report))
-    return [*pools, _pool([prefixes[:-1], program, "hosts"])]
-
-
-def _service_pool(report: t.InstanceReport) -> bytes:
-    return _pool([report.prefixes, report.service, "service"])
-
-
-def _pool(name: object) -> bytes:
-    return TURNS + key_part(name) + b"/"

@@ -57,11 +57,13 @@ def _merge(reports: list[t.InstanceReport], exits: list[t.InstanceReport]) -> t.
     started = [report for report in reports if report.revision] or newest_exit or reports
     rejections = [report for report in reports if report.error]
     decisive = max(rejections, key=_revision) if rejections else min(reports, key=_revision)
+    owners = [report.owner for report in reports if report.owner is not None]
     return msgspec.structs.replace(
         decisive,
         name=min(report.name for report in reports),
         rollout=(decisive if rejections else min(started, key=_revision)).rollout,
         applied_revision=min(report.applied_revision for report in started),
         registration=max(report.registration for report in reports),
+        owner=max(owners, key=attrgetter("service"), default=None),
         workers=[process for report in reports for process in report.processes],
     )

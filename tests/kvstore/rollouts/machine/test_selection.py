@@ -88,3 +88,19 @@ def test_services_that_share_prefixes_each_get_a_canary(count: int, has_host_lay
     for each in rollout.canaries:
         each.service = "older"
     assert newcomers(rollout, status) == []
+
+
+def test_report_from_a_member_without_owners_does_not_split_its_group() -> None:
+    instances = [
+        t.InstanceReport(
+            name,
+            prefixes=[b"shop/"],
+            registration=f"services/shop/{name}",
+            applied_revision=1,
+            affected=True,
+            owner=owner,
+        )
+        for name, owner in (("a", t.InstanceOwner("shop")), ("b", None))
+    ]
+    [canary] = choose(t.Rollout(steps=["1"]), 1, t.RolloutStatusResponse(instances=instances))
+    assert canary.group == "56eeec9e", "the ID that 0.14.0 stores"

@@ -41,7 +41,10 @@ def test_records_keep_their_format() -> None:
         b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false,"","","",null,"","",[]]'
     )
     from_0_12 = from_0_11[:-1] + b",null]"
-    assert records.encode(stored) == from_0_12[:-1] + b",[]]"
+    from_0_14 = from_0_12[:-1] + b",[]]"
+    owned = msgspec.structs.replace(stored, owner=t.InstanceOwner("shop.cart", "shop."))
+    assert records.encode(owned) == from_0_14[:-1] + b',["shop.cart","shop."]]'
+    assert msgspec.json.decode(from_0_14, type=t.InstanceReport) == stored
     assert msgspec.json.decode(from_0_12, type=t.InstanceReport) == stored
     assert msgspec.json.decode(from_0_11, type=t.InstanceReport) == stored
     from_0_10 = (
