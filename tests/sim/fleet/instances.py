@@ -120,8 +120,11 @@ class Instance:
         timer.cancel()
 
     async def _open(self, **options: Any) -> DirectFeed:
+        prefixes = self.service.prefixes
+        if self.service.differs_by_host:
+            prefixes.insert(1, f"config/hosts/{self.name}/".encode())
         while True:
-            feed = DirectFeed(self._transport, self.service.prefixes, instance=self.name, **options)
+            feed = DirectFeed(self._transport, prefixes, instance=self.name, **options)
             with contextlib.suppress(KvError):
                 await feed.open()
                 return feed
@@ -148,7 +151,12 @@ class Instance:
             self.deregister()
 
     async def _supervise(self) -> None:
-        turns = Turns(self.service.name, TURN_SECONDS, self.service.max_down)
+        service = self.service
+        if service.differs_by_host:
+            turns = Turns(self.name, TURN_SECONDS, service.max_down, service.name)
+        else:
+            # Like ``run`` of 0.14.0, it names its service only once it has started.
+            turns = Turns(service.name, TURN_SECONDS, service.max_down)
         source = await self._open(turns=turns)
         feed, readiness = Feed(source, turns), Readiness(f"tcp://{self.name}:1")
         parts: dict[str, Any] = {

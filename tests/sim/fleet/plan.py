@@ -11,12 +11,17 @@ DISTURBANCES = ("crash-loop", "deployment", "killed-command", "election", "outag
 
 
 class Service(msgspec.Struct, frozen=True):
-    """Instances with the same layers. They run under ``kvstore run``, or reload in place."""
+    """Instances that run under ``kvstore run``, or reload in place.
+
+    Attributes:
+        differs_by_host: Whether each instance has a layer and a command line of its own.
+    """
 
     name: str
     size: int
     restarts: bool = True
     max_down: str = "25%"
+    differs_by_host: bool = False
 
     @property
     def prefixes(self) -> list[bytes]:
@@ -144,6 +149,13 @@ def restart_plan(rng: random.Random) -> Plan:
     )
 
 
+def hosts_plan(rng: random.Random) -> Plan:
+    """Choose another plan, for instances that have only their service in common."""
+    plan = rng.choice((any_plan, restart_plan))(rng)
+    services = (msgspec.structs.replace(each, differs_by_host=True) for each in plan.services)
+    return msgspec.structs.replace(plan, services=tuple(services))
+
+
 PLANS = {
     "any": any_plan,
     "good": good_plan,
@@ -151,4 +163,5 @@ PLANS = {
     "retry": retry_plan,
     "render": render_plan,
     "restart": restart_plan,
+    "hosts": hosts_plan,
 }

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.member.rpc.records.departures import Departures
 from kvstore.member.rpc.rollouts import transactions
+from kvstore.member.rpc.rollouts.owners import owner_of
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.rollouts.machine.evidence import ServiceEvidence
 from kvstore.rollouts.machine.registration import Presence, RegistrationState
@@ -66,6 +67,13 @@ def test_promises_hold_when_registrations_disappear(seeds: range) -> None:
 )
 def test_promises_hold_when_a_canary_is_restarted(seeds: Iterable[int]) -> None:
     assert {seed: broken for seed in seeds if (broken := run(seed, "restart").violations)} == {}
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(1, 4), *only_long([range(4, 12)]), *only_search([range(12, 100)])], ids=str
+)
+def test_promises_hold_when_instances_differ_by_host(seeds: range) -> None:
+    assert {seed: broken for seed in seeds if (broken := run(seed, "hosts").violations)} == {}
 
 
 def test_reason_gives_the_figures() -> None:
@@ -155,3 +163,16 @@ async def stopped_instance_is_forgotten(*_: Any) -> list[Any]:
 def test_planted_bug_about_stopped_instances_is_found() -> None:
     with stopped_instance_is_forgotten.planted():
         assert any("max down" in run(seed, "restart").violations for seed in range(1, 10))
+
+
+@mutant("max down", owner_of)
+def service_is_not_confirmed(*_: Any) -> t.InstanceOwner:
+    """Every group is inferred from layers and command lines."""
+    return t.InstanceOwner()
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("checker", ["max down", "containment"])
+def test_planted_bug_about_groups_is_found(checker: str) -> None:
+    with service_is_not_confirmed.planted():
+        assert any(checker in run(seed, "hosts").violations for seed in range(1, 30))
