@@ -15,7 +15,7 @@ import kvstore.types as t
 
 
 class Group(NamedTuple):
-    """What the instances of a group have in common.
+    """The identity of a group, from the fields that its instances share.
 
     Attributes:
         service: Their service. In an inferred group, this is only a name that they all report.
