@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from kvstore.client import KvError
+from kvstore.client import Client, KvError
 from kvstore.client.rpc.policies import PolicyMethods
-from kvstore.types import Policy
+from kvstore.types import Policy, history_limit_text
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -149,11 +149,30 @@ def test_quota_below_the_usage_is_set_with_a_warning(db, run) -> None:
     assert run("policy", "update", "shop/", "--quota", "1MB")[2] == ""
 
 
-def test_first_history_limit_names_the_nested_policies_without_one(db, run) -> None:
-    run("policy", "set", "shop/db/", "--quota", "1MB")
+def history_limits(db) -> dict[str, str]:
+    policies = Client.of(db.transport).policy_list().policies
+    return {each.prefix.decode(): history_limit_text(each) for each in policies}
+
+
+def test_first_history_limit_is_copied_into_nested_policies_without_one(db, run) -> None:
+    for prefix in ("shop/db/", "shop/db/pool/", "shop/keys/", "shop/keys/old/", "shop/logs/raw/"):
+        run("policy", "set", prefix, "--quota", "1MB")
+    run("policy", "set", "shop/keys/", "--secret")
     run("policy", "set", "shop/logs/", "--keep-history", "5")
-    errors = run("policy", "set", "shop/", "--keep-history", "90d")[2]
-    assert "History still ends at each compaction" in errors
-    assert "shop/db/" in errors
-    assert "shop/logs/" not in errors
-    assert "History still ends" not in run("policy", "set", "shop/", "--keep-history", "91d")[2]
+    run("policy", "set", "shop/logs/raw/", "--keep-history", "0")
+    before = history_limits(db)
+    for options in (["--dry-run"], []):
+        assert history_limits(db) == before
+        errors = run("policy", "set", "shop/", "--keep-history", "90d", *options)[2]
+        assert "nested policies on shop/db/, shop/db/pool/ had no history limit" in errors
+        assert "still ends at each compaction under the nested policies on shop/keys/;" in errors
+    copied = dict.fromkeys(["shop/", "shop/db/", "shop/db/pool/"], "90d")
+    assert history_limits(db) == before | copied
+
+
+@pytest.mark.parametrize("prefix", ["config/", "config/shop/"])
+def test_changed_history_limit_keeps_a_nested_zero(db, run, prefix) -> None:
+    run("policy", "set", "config/", "--keep-history", "90d")
+    run("policy", "set", "config/shop/cache/", "--keep-history", "0")
+    assert "nested" not in run("policy", "set", prefix, "--keep-history", "91d")[2]
+    assert history_limits(db)["config/shop/cache/"] == ""

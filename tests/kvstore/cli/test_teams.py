@@ -271,6 +271,23 @@ def test_error_leads_to_deleting_a_retired_service(site: Site, rule: str) -> Non
     assert site.run("ann", "del --prefix config/shop.cart/").out == "1\n"
 
 
+def test_roots_first_history_limit_reaches_a_teams_policy_and_leaves_it_with_the_team(
+    site: Site,
+) -> None:
+    site.run("ann", "policy set config/shop.cart/ --require-message")
+    site.run("root", "policy set config/shop. --keep-history 90d")
+    (policy,) = site.root.policy_list("config/shop.cart/", exact=True).policies
+    assert (policy.keep_seconds, policy.delegated) == (90 * 86_400, True)
+
+
+def test_teams_first_history_limit_does_not_change_roots_policy(site: Site) -> None:
+    site.run("ann", "policy set config/shop.cart/own/ --require-message")
+    site.run("root", "policy set config/shop.cart/roots/ --require-message")
+    warnings = site.run("ann", "policy set config/shop.cart/ --keep-history 5").err
+    assert "on config/shop.cart/own/ had no history limit" in warnings
+    assert "on config/shop.cart/roots/; to retain it" in warnings
+
+
 def test_error_leads_to_deleting_keys_under_roots_rule(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,5 +1,6 @@
 """A member's checks of the policies that admins set, beyond those that apply repeats."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from kvstore import types as t
@@ -37,9 +38,11 @@ def check_admin_change(
 
 
 def check_overriding_policies(
-    policies: PolicyTable, prefix: bytes, policy: t.Policy | None
+    policies: PolicyTable, prefix: bytes, policy: t.Policy | None, copies: Sequence[t.Policy]
 ) -> None:
     """Reject root's change if an admin's earlier policy would exempt keys from a new rule.
+
+    ``copies`` are the nested policies that the change replaces too.
 
     Raises:
         KvError: POLICY_NEEDS_FORCE.
@@ -52,10 +55,12 @@ def check_overriding_policies(
     if not nested:
         return
     after = policies_after(policies, prefix, policy)
+    for copy in copies:
+        after.put(copy, 0)
     conflicts = [
         f"the policy on {key_text(each.prefix)} would {effect}"
         for each in nested
-        for names, effect in lifted_rules(after, each)
+        for names, effect in lifted_rules(after, after.get(each.prefix) or each)
         if names not in dict(lifted_rules(policies, each))
     ]
     if conflicts:

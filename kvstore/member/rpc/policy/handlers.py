@@ -215,7 +215,7 @@ class PolicyHandlers:
                     with suppress(KvError):
                         late = await self._existing_violations(checked, scanned, client)
                         violations += [each for each in late if each not in violations]
-            response.warnings = warnings + await self._quota_warnings(request, response.policy)
+            response.warnings += warnings + await self._quota_warnings(request, response.policy)
             response.violations = violations[:VIOLATIONS_MAX]
             response.more = len(violations) > VIOLATIONS_MAX
             return response

@@ -16,6 +16,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy.delegated import check_admin_change, check_overriding_policies
+from kvstore.member.rpc.policy.first_history import history_copies
 from kvstore.member.rpc.policy.stored_losses import mark_stored_losses, require_force
 from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.waiter import call_async
@@ -53,15 +54,17 @@ class PolicyProposer:
         if plan.policy is not None:
             secret = plan.policy.secret or self._copies_mask(prefix)
             plan = plan._replace(policy=replace(plan.policy, secret=secret, delegated=is_admin))
+        copies = history_copies(plan.policy, self._around(prefix))
         if is_admin:
             check_admin_change(store.policies, auth.access(identity.user), prefix, plan.policy)
         elif not request.force:
-            check_overriding_policies(store.policies, prefix, plan.policy)
+            check_overriding_policies(store.policies, prefix, plan.policy, copies.policies)
         response = t.PolicySetResponse(
             header=self._backend.header(),
             losses=plan.losses,
             policy=plan.policy,
             previous=store.policies.get(prefix),
+            warnings=copies.warnings(),
         )
         if plan.losses:
             round_robin = self._backend.round_robin
@@ -92,6 +95,7 @@ class PolicyProposer:
         prefix = _prefix_of(request)
         async with self._lock:
             planned_on = self._around(prefix)
+            covering = t.covering_policies(prefix, planned_on)
             response = await self.preview(request, identity)
             policy = response.policy
             # Another member's change may have been applied while the stored data was scanned.
@@ -100,6 +104,14 @@ class PolicyProposer:
             if checked and policy and _checks(checked) != _checks(policy):
                 return None
             try:
+                # The copies come first, so that repeating an interrupted change completes them.
+                for copy in history_copies(policy, planned_on).policies:
+                    nested = replace(copy, keep_versions=0, keep_seconds=0)
+                    if self._backend.machine.policies.get(copy.prefix) != nested:
+                        return None
+                    await self._propose(copy.prefix, copy, caller)
+                if t.covering_policies(prefix, self._around(prefix)) != covering:
+                    return None
                 applied = await self._propose(prefix, policy, caller)
             except KvError as error:
                 if ErrorKind.POLICY_CHANGED.matches(error):

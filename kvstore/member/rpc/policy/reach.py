@@ -24,7 +24,7 @@ async def neighbor_warnings(backend: Backend, prefix: bytes) -> list[str]:
 def exemption_warnings(
     backend: Backend, policy: t.Policy | None, old: t.Policy | None
 ) -> Iterator[str]:
-    """Name the nested policies that a new message requirement or history limit does not reach."""
+    """Name the nested policies that a new message requirement does not reach."""
     if policy is None:
         return
     old = old or t.Policy()
@@ -35,10 +35,4 @@ def exemption_warnings(
         yield (
             f"Messages stay optional under the nested policies on {some_of(optional)}; to require "
             "them there, run 'kvstore policy set PREFIX --require-message' for each."
-        )
-    unretained = [key_text(each.prefix) for each in nested if not t.history_limit_text(each)]
-    if unretained and t.history_limit_text(policy) and not t.history_limit_text(old):
-        yield (
-            f"History still ends at each compaction under the nested policies on "
-            f"{some_of(unretained)}; to retain it there, repeat --keep-history for each."
         )
