@@ -23,6 +23,7 @@ from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.leaves import format_of_value
 from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.reader import NO_KEYS
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
@@ -35,11 +36,15 @@ from kvstore.util.quoting import escape_bytes
 from kvstore.util.text_encoding import TextError, decode_text
 
 SMALL_DOCUMENT_MAX: Final = 2
-"""A document of this many properties can be replaced by any other that has a value."""
+"""A document of this many properties can be replaced by any other."""
 
 _NOT_A_MERGE_PATCH: Final = (
     "JSON Patch (RFC 6902) is not supported; send a JSON Merge Patch (RFC 7396), which is an "
     'object with the new values, such as {"db": {"port": 6432}}, and null for a deletion'
+)
+_NO_VALUES: Final = (
+    "the document would have no values; to empty the layer, upload a file with only a comment, set "
+    "its properties to null with PATCH, or replace its text with {} in an editor"
 )
 
 
@@ -131,13 +136,12 @@ def plan_write(
     is_edit = write.patch or write.stored or write.whole
     managed = document_keys(prefix, base or listing) if is_edit else base or listing
     leaves, notes = requested_document(write, body, managed, policies)
-    # An empty upload is usually an accident, but a patch or an editor's {} is deliberate.
-    is_blank = not any(leaf.name or leaf.value for leaf in leaves) if write.stored else not leaves
-    if is_blank and not (write.patch or (write.stored and b"{}" in write.document)):
-        raise FormatError(
-            "the document would have no values; to empty the layer, set its properties to null "
-            "with PATCH, or replace its text with {} in an editor"
-        )
+    # An editor's empty text is usually an accident, but its {} is deliberate.
+    is_blank = not any(leaf.name or leaf.value for leaf in leaves)
+    if write.stored and not write.patch and is_blank and b"{}" not in write.document:
+        raise FormatError(_NO_VALUES)
+    if not (is_edit or leaves):
+        notes = [*notes, NO_KEYS]
     if write.whole or (write.stored and prefix in managed.items):
         # A whole file keeps an empty name, and the stored text shows the file under it.
         notes = [note for note in notes if note is not EMPTY_NAME]
@@ -150,6 +154,9 @@ def plan_write(
     if base is not None:
         result = merged(prefix, result, base, listing)
     if result.is_emptying:
+        # An empty file may be truncated, unlike one with comments, which is the layer's mark.
+        if not is_edit:
+            raise FormatError(_NO_VALUES)
         result = result._replace(changes=_with_folder(prefix, listing, result.changes))
     if write.patch:
         # A name in the patch may belong to another key, which then has its line.
@@ -166,7 +173,7 @@ def plan_write(
             "in 'planned'",
         )
     elif prune and not (request.prune or request.planned or has_read(request)):
-        objection = _mass_deletion(prefix, body, managed, plan, is_edit=is_edit)
+        objection = _mass_deletion(prefix, body, managed, plan)
     is_loose = write.patch and not (request.if_match or request.if_none_match)
     guards = _guards(prefix, listing, result, only_named=is_loose)
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
@@ -200,9 +207,7 @@ def _with_folder(
     return others if folder.is_done(folder.before) else [folder, *others]
 
 
-def _mass_deletion(
-    prefix: bytes, body: Body, listing: Listing, plan: Plan, *, is_edit: bool
-) -> KvError | None:
+def _mass_deletion(prefix: bytes, body: Body, listing: Listing, plan: Plan) -> KvError | None:
     """Return the error for deleting most keys, as when a file is sent to the wrong prefix."""
     replaced = [
         change.key
@@ -220,8 +225,7 @@ def _mass_deletion(
     # A secret that the file lacks is no evidence that the prefix is right.
     unnamed = [key for key in plan.kept_secrets if property_of(key[len(prefix) :]) not in kept]
     total = sum(map(len, stored.values())) - len(unnamed)
-    is_deliberate = is_edit or any(leaf.name or leaf.value for leaf in body.leaves)
-    if (is_deliberate and total <= SMALL_DOCUMENT_MAX) or 2 * len(lost) <= total:
+    if total <= SMALL_DOCUMENT_MAX or 2 * len(lost) <= total:
         return None
     return conflict(
         ErrorKind.DELETES_MOST,

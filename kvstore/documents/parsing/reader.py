@@ -42,6 +42,7 @@ SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The maximum size of a TOML, INI, ``.env`` or ``.properties`` file, whose parsers are slow."""
 SLASHES_MAX: Final = 2 * DEPTH_MAX
 """The slashes in one key of a file. It keeps hints within their length limit."""
+NO_KEYS: Final = "the file has no keys"
 
 _SUFFIXES: Final = {name: name for name in FORMATS} | {
     "yml": "yaml",
@@ -147,7 +148,7 @@ def read_file(
         profiles = error.profiles if isinstance(error, ProfileError) else ()
         raise FileSyntaxError(f"{where}: {error}", error.line, profiles) from None
     if not values:
-        warnings.append("the file has no keys")
+        warnings.append(NO_KEYS)
     if prefix is None:
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/shop/"

@@ -171,17 +171,34 @@ def test_mark_needs_no_rollout_unless_it_changes_a_value(site):
     assert site.contents() == {"app/file/": "port: 1", "app/prod/": "", "app/test/": ""}
 
 
-def test_upload_of_only_comments_needs_an_explicit_prune_unless_the_layer_is_empty(site):
-    serve(site)
-    with pytest.raises(RejectedError, match=r"^409.*app/prod/debug.*prune=true"):
-        site.rest("PUT", UPLOAD, "# debug: true\n")
-    with pytest.raises(RejectedError, match=r"^400"):
-        site.rest("PUT", f"{UPLOAD}&prune=true", " \n")
-    site.rest("PUT", f"{UPLOAD}&prune=false", "# debug: true\n")
-    assert site.rest("GET", READ) == {"debug": True}
-    site.cli("del app/prod/debug")
-    site.rest("PUT", UPLOAD, "# debug: true\n")
-    assert site.contents() == {"app/base/debug": "false", "app/prod/": ""}
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize("prunes", [False, True])
+@pytest.mark.parametrize(
+    ("name", "text"), [("yaml", "# a: 1\n"), ("yaml", ""), ("yaml", "{}"), ("env", "\n")]
+)
+def test_upload_without_values_has_the_outcome_of_apply(site, name, text, prunes, has_keys):
+    def outcome(prefix, send):
+        if has_keys:
+            site.db.apply(prefix, {"a": 1})
+        try:
+            warns = "the file has no keys" in str(send())
+        except RejectedError:
+            return "rejected"
+        return warns, [each.key.removeprefix(prefix) for each in site.db.items(prefix)]
+
+    Path(f"app.{name}").write_text(text)
+    command = f"apply app.{name} --prefix cli/ --yes {'--prune' if prunes else ''}"
+    upload = f"/v1/config?prefix=rest/&format={name}{'' if prunes else '&prune=false'}"
+    applied = outcome("cli/", lambda: site.cli(command))
+    assert outcome("rest/", lambda: site.rest("PUT", upload, text)) == applied
+
+
+def test_upload_of_only_comments_needs_an_explicit_prune_for_a_larger_document(site):
+    site.db.apply("app/prod/", {"a": 1, "b": 2, "c": 3})
+    with pytest.raises(RejectedError, match=r"^409.*app/prod/a.*prune=true"):
+        site.rest("PUT", UPLOAD, "# a: 1\n")
+    site.rest("PUT", f"{UPLOAD}&prune=true", "# a: 1\n")
+    assert site.contents() == {"app/prod/": ""}
 
 
 def test_file_with_only_comments_follows_the_rules_of_a_prune(site):
