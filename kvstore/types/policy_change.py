@@ -227,9 +227,10 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
     command = f"kvstore rollout PATH --prefix {quoting.command(policy.prefix)}"
     advice = advice or f"run `{command}` (or add --rollout to put or edit)"
     approval = " and have another user approve it" if policy.require_approval else ""
+    who = "root or the team's admin" if policy.delegated else "root"
     return ErrorKind.ROLLOUT_REQUIRED.detailed(
         f"keys under {prefix} cannot be changed directly; {advice}{approval}, "
-        "or as root pass --emergency and a message"
+        f"or as {who} pass --emergency and a message"
     )
 
 

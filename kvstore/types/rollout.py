@@ -148,7 +148,7 @@ class Rollout(StoredRecord):
         cluster_id: The cluster in which it was started, or 0 if that is unknown.
         by_leader: Whether the leader drives it. Clients then cannot advance or commit it.
         needs_approval: Whether a policy required approval when it was started.
-        emergency: Whether root started it in an emergency, so that no rule applies.
+        emergency: Whether it was started in an emergency, so that no rule applies.
         digest: In responses, identifies the diff to approve, if the caller may read all of it.
         check_run: In responses, identifies the run of the check that the leader waits for.
         no_health: Do not judge canaries by their health checks, readiness or traffic.

@@ -28,6 +28,6 @@ def message_option[T](function: Callable[..., T]) -> Callable[..., T]:
             return function(*arguments, **options)
 
     help_text = "The reason for the change, which 'kvstore history' shows."
-    emergency_help = "As root, bypass a policy that requires a rollout or approval. Requires -m."
+    emergency_help = "As root or an admin, bypass a required rollout or approval. Requires -m."
     with_emergency = click.option("--emergency", is_flag=True, help=emergency_help)(command)
     return click.option("--message", "-m", default="", help=help_text)(with_emergency)

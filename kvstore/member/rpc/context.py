@@ -25,7 +25,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         trace: The trace that the request belongs to. Needs ``Service.needs_details``.
         message: Why the caller writes.
         commit: The Git commit that the write comes from.
-        emergency: Whether the caller asks to bypass the rollout rules, which only root may.
+        emergency: Whether the caller asks to bypass the rollout rules, as root or an admin.
         hints: The checked hints of a batch or a rollout's commit. No protocol sets them.
         is_checked: Whether a write of a typed key goes through the engine, as Python asks.
     """

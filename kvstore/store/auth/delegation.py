@@ -109,7 +109,7 @@ def _check_permissions(access: Access, permissions: Iterable[Permission]) -> Non
 
 def check_policy_prefix(access: Access, prefix: bytes) -> None:
     """Require a prefix that is longer than an administered one, whose own policy is root's."""
-    if not _manages_policy(access, prefix):
+    if not manages_policy(access, prefix):
         raise _denied(
             f"You manage only the policies on longer prefixes than {_administered(access)}."
         )
@@ -118,10 +118,11 @@ def check_policy_prefix(access: Access, prefix: bytes) -> None:
 def policy_admins(auth: AuthStore, prefix: bytes) -> list[Access]:
     """Return the permissions of each role that may set the policy of a prefix, besides root."""
     roles = (auth.access_of_roles((role,)) for role in auth.role_names())
-    return [access for access in roles if _manages_policy(access, prefix)]
+    return [access for access in roles if manages_policy(access, prefix)]
 
 
-def _manages_policy(access: Access, prefix: bytes) -> bool:
+def manages_policy(access: Access, prefix: bytes) -> bool:
+    """Return whether an admin may set the policy of a prefix, unless root has set it."""
     return any(prefix.startswith(each) and prefix != each for each in access.admin)
 
 

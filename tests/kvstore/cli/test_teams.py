@@ -3,6 +3,7 @@
 import io
 import json
 import shlex
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, nullcontext
 from pathlib import Path
@@ -286,6 +287,40 @@ def test_teams_first_history_limit_does_not_change_roots_policy(site: Site) -> N
     warnings = site.run("ann", "policy set config/shop.cart/ --keep-history 5").err
     assert "on config/shop.cart/own/ had no history limit" in warnings
     assert "on config/shop.cart/roots/; to retain it" in warnings
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "put config/shop.cart/a 2",
+        "del --prefix config/shop.cart/",
+        "put config/shop.cart/a 2 --rollout --steps none --detach",
+    ],
+)
+def test_admin_makes_an_emergency_change_unless_roots_policy_requires_the_rollout(
+    site: Site, change: str
+) -> None:
+    emergency = f"{change} --emergency -m outage"
+    site.run("ann", "put config/shop.cart/a 1")
+    site.run("ann", "policy set config/shop.cart/ --require-approval")
+    token = site.run("ann", "token create shop.ci --write config/shop.").out.split()[0]
+    assert "only root and an admin" in site.rejection(token, emergency)
+    site.run("root", "policy set config/shop. --require-rollout")
+    assert "ask root to make the emergency change" in site.rejection("ann", emergency)
+    site.run("root", "policy set config/shop. --no-require-rollout")
+    site.run("ann", emergency)
+    deadline = time.monotonic() + 30
+    while "[emergency] outage" not in site.run("ann", "history config/shop.cart/a").out:
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def test_admin_makes_no_emergency_change_to_keys_that_it_may_only_write(site: Site) -> None:
+    site.run("root", "role add writers")
+    site.run("root", "role grant-permission writers readwrite shared/ --prefix")
+    site.run("root", "user grant-role ann writers")
+    site.run("ann", "put shared/a 1")
+    assert "an admin of the keys" in site.rejection("ann", "put shared/a 2 --emergency -m outage")
 
 
 def test_error_leads_to_deleting_keys_under_roots_rule(

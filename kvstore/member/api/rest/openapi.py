@@ -39,7 +39,10 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "Last-Event-ID": (int, "Report changes after this revision. Overrides 'revision'."),
     "X-Kvstore-Message": (str, "Why the write is made: up to 1,024 bytes, percent-encoded UTF-8."),
     "X-Kvstore-Commit": (str, "The Git commit that the write comes from."),
-    "X-Kvstore-Emergency": (str, "`true` lets root bypass the rollout rules. It needs a message."),
+    "X-Kvstore-Emergency": (
+        str,
+        "`true` bypasses the rollout rules, for root or an admin. It needs a message.",
+    ),
     "X-Kvstore-Refresh": (
         str,
         "Marks an agent's own read. With 'idle', a failure raises no alert.",

@@ -5,7 +5,7 @@ Leases need no check here. The state machine rejects the rule while one of its k
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from kvstore import types as t
@@ -14,7 +14,9 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, CommitContext
 from kvstore.schemas.checker import key_text
 from kvstore.store.apply import StateMachine
+from kvstore.store.auth.delegation import manages_policy
 from kvstore.store.auth.identity import Identity
+from kvstore.store.auth.ranges import Coverage
 from kvstore.store.commands import SYSTEM_AUTH_REVISION, Body
 from kvstore.store.mvcc.keyrange import prefix_end, upper_bound
 from kvstore.util.quoting import prefix_argument
@@ -25,14 +27,16 @@ _SYSTEM_END: Final = prefix_end(t.SYSTEM_PREFIX)
 def check_rollout_rules(
     machine: StateMachine, request: Body, caller: CallContext, identity: Identity
 ) -> bool:
-    """Check an authorized write or lease revocation, and return whether it needed the root role.
+    """Check an authorized write or lease revocation, and return whether it needed a special role.
 
     Raises:
         KvError: ROLLOUT_REQUIRED or ROOT_REQUIRED.
     """
     is_root = not machine.auth.enabled or machine.auth.is_root(identity.user)
     if caller.emergency and not is_root:
-        raise ErrorKind.ROOT_REQUIRED.detailed("only root can make an emergency change")
+        written = ((key, end) for key, end, _ in _writes(machine, request, may_mark=False))
+        if problem := emergency_problem(machine, identity.user, written):
+            raise ErrorKind.ROOT_REQUIRED.detailed(problem)
     needs_root = caller.emergency
     if not machine.policies.requires_rollouts:
         return needs_root
@@ -46,6 +50,38 @@ def check_rollout_rules(
                 raise _reserved_error()
             needs_root = True
     return needs_root
+
+
+def emergency_problem(
+    machine: StateMachine, user: str, ranges: Iterable[tuple[bytes, bytes]]
+) -> str:
+    """Return why a user may not change some keys in an emergency, or an empty string.
+
+    Root always may. An admin may change the keys that it administers, if it could also lift each
+    policy that requires their rollout. ``ranges`` has each key with its range end.
+    """
+    auth = machine.auth
+    if not auth.enabled or auth.is_root(user):
+        return ""
+    access = auth.access(user)
+    others = "only root and an admin of the keys can make an emergency change"
+    if not access.admin:
+        return others
+    administered = Coverage((prefix, prefix_end(prefix)) for prefix in access.admin)
+    for key, range_end in ranges:
+        # A rollout writes its records beside the keys. Clients have their own rule for those.
+        if key.startswith(t.SYSTEM_PREFIX) and not range_end:
+            continue
+        if not administered.covers(key, range_end):
+            return others
+        for policy in machine.policies.with_enclosing(key, range_end):
+            is_own = policy.delegated and manages_policy(access, policy.prefix)
+            if policy.require_rollout and not is_own:
+                return (
+                    f'you cannot change the policy on "{key_text(policy.prefix)}", which requires '
+                    "a rollout; start one, or ask root to make the emergency change"
+                )
+    return ""
 
 
 def _check_protected(

@@ -406,9 +406,11 @@ class RolloutControl:
         except KvError:
             problem = f"may no longer write {text_of(rollout.prefix)}"
         else:
-            if not (rollout.emergency and auth.enabled) or auth.is_root(author.user):
+            if not (
+                rollout.emergency and requirements.unmet_emergency(machine, rollout, author.user)
+            ):
                 return author
-            problem = "is no longer root, as an emergency requires"
+            problem = "may no longer make this emergency change"
         raise KvError(
             Code.INVALID_ARGUMENT, f"its author {rollout.user or '(anonymous)'} {problem}"
         )

@@ -7,8 +7,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.policy.rollout_rules import emergency_problem
 from kvstore.member.rpc.records.rollouts import StoredRollout, mod_revision, stray_key, text_of
 from kvstore.member.rpc.rollouts.authors import author_of
 from kvstore.rollouts.machine.findings import Verdict
@@ -48,9 +49,10 @@ def new_rollout(
         require_traffic=given.require_traffic,
     )
     policy = _strictest(machine.policies, rollout)
+    if caller.emergency and (problem := unmet_emergency(machine, rollout, identity.user)):
+        raise ErrorKind.ROOT_REQUIRED.detailed(problem)
     if policy is not None:
-        auth = machine.auth
-        rollout.emergency = caller.emergency and (not auth.enabled or auth.is_root(identity.user))
+        rollout.emergency = caller.emergency
         rollout.needs_approval = policy.require_approval and not rollout.emergency
     if policy is not None or given.by_leader or given.steps == [t.NO_STEPS]:
         rollout.by_leader, rollout.author = True, author_of(machine.auth, identity.user)
@@ -59,6 +61,11 @@ def new_rollout(
     if problem := unmet_rule(machine.policies, rollout):
         raise KvError(Code.FAILED_PRECONDITION, problem)
     return rollout
+
+
+def unmet_emergency(machine: StateMachine, rollout: t.Rollout, user: str) -> str:
+    """Return why a user may not make a rollout's changes in an emergency, or an empty string."""
+    return emergency_problem(machine, user, ((each.key, b"") for each in rollout.changes))
 
 
 def check_independent(rollout: t.Rollout, other: t.Rollout) -> None:

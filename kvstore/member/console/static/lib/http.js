@@ -68,7 +68,7 @@ export const login = { renew: null };
 /**
  * Send a request and return the response.
  * @param {object} options `json` or `body`, `headers`, `signal`; `message`: why a write is made;
- *     `emergency`: bypass the rollout rules, as root;
+ *     `emergency`: bypass the rollout rules, as root or an admin;
  *     `reads`: this POST is safe to retry; `isLogin`: do not prompt for a login on 401; `waits`: marks a long poll, and
  *     is the non-blocking path to retry with; `timeoutMs`: how long each attempt waits for the response headers
  */

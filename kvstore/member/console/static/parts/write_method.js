@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { parseDuration } from "../lib/format.js";
 import { isReserved } from "../lib/policies.js";
 import { commonPrefix, keysOf, peekRollouts, prefixesFor } from "../lib/rollouts.js";
-import { can, isRoot } from "../lib/session.js";
+import { can, canChangePolicy } from "../lib/session.js";
 import { prefixName } from "./policy_summary.js";
 import { canAccessPrefix } from "./prefix.js";
 import { effectOn, headline } from "./rollout_notice.js";
@@ -139,7 +139,7 @@ export class WriteMethod {
 
   #render() {
     const rule = (this.rule = this.#strictestRule());
-    const names = rule ? ["rollout", ...(isRoot() ? ["emergency"] : [])] : ["direct", "rollout"];
+    const names = rule ? ["rollout", ...(canChangePolicy(rule) ? ["emergency"] : [])] : ["direct", "rollout"];
     if (!names.includes(this.value)) [this.value] = names;
     const required = rule && `The policy of ${prefixName(rule.prefix)} requires a rollout${rule.requireApproval ? " that another user approves" : ""}.`;
     fill(this.#group, names.map((name) => this.#radios[name]));
