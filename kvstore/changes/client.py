@@ -193,6 +193,10 @@ class ClientHost:
         """Read the instances' reports."""
         return (await PrefixActivity.read(self.send, prefix)).file_layers
 
+    async def instance_layers(self, prefix: bytes) -> Sequence[Sequence[bytes]]:
+        """Read the instances' reports."""
+        return (await PrefixActivity.read(self.send, prefix)).instance_layers
+
     async def has_merged_tag(self, _prefix: bytes, _tags: Sequence[str], /) -> bool:
         """Return False: only a member knows these tags."""
         return False

@@ -43,6 +43,9 @@ class Host(Protocol):
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return the layers that instances read as files, if they overlap a prefix."""
 
+    async def instance_layers(self, prefix: bytes) -> Sequence[Sequence[bytes]]:
+        """Return the distinct layer lists of the running instances that read a prefix, sorted."""
+
     async def has_merged_tag(self, prefix: bytes, tags: Sequence[str], /) -> bool:
         """Check whether a prefix's merged document has one of these tags, in any format."""
 

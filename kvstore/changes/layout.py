@@ -36,6 +36,17 @@ def secrets_layer(folder: bytes) -> bytes | None:
     return None if match is None else _SECRETS + match[1]
 
 
+def service_of(folder: bytes) -> bytes:
+    """Return ``shop`` for ``config/shop/``, and nothing for a folder outside the layout."""
+    match = _CONFIGURATION.fullmatch(folder)
+    return b"" if match is None else match[1].removesuffix(b"/")
+
+
+def is_secrets_layer(folder: bytes) -> bool:
+    """Check whether a folder holds secrets."""
+    return folder.startswith(_SECRETS)
+
+
 def is_own_layer(folder: bytes) -> bool:
     """Check whether a folder holds an environment's own values or secrets."""
-    return _LOCAL in folder or folder.startswith(_SECRETS)
+    return _LOCAL in folder or is_secrets_layer(folder)

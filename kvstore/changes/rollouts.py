@@ -1,6 +1,6 @@
 """The rollouts and instances that a command must account for when it reads or changes keys."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import kvstore.types as t
@@ -22,11 +22,13 @@ class PrefixActivity(NamedTuple):
         rollouts: The rollouts in progress that change a key under the prefix.
         rejecting: The instances that rejected the stored values.
         file_layers: The prefixes whose keys an instance reads as files.
+        instance_layers: The distinct layer lists of the instances.
     """
 
     rollouts: tuple[t.Rollout, ...] = ()
     rejecting: tuple[t.InstanceReport, ...] = ()
     file_layers: tuple[bytes, ...] = ()
+    instance_layers: Sequence[Sequence[bytes]] = ()
 
     @classmethod
     async def read(cls, send: Send, prefix: bytes) -> PrefixActivity:
@@ -48,6 +50,7 @@ class PrefixActivity(NamedTuple):
             tuple(each for each in status.rollouts if each.in_progress and changes(each, prefix)),
             tuple(each for each in status.instances if each.error and not each.rollout),
             tuple(sorted(file_layers)),
+            sorted({tuple(each.prefixes) for each in status.instances}),
         )
 
     def warnings(self) -> Iterator[str]:

@@ -11,6 +11,7 @@ from kvstore.changes.plan import Plan
 from kvstore.cli.common.commit import ADD_ROLLOUT, Committer
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.plan_output import show_json, show_outcome, show_plan
+from kvstore.cli.gitops.common import kept_fixes
 from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import wants_rollout
 from kvstore.client import Client
@@ -52,7 +53,9 @@ class PreviewedChange:
                 self._committer.confirm(self.preview, plan.counts())
             revision = self._send(replace(request, planned=self.preview.planned())).revision
         if self._as_json:
-            show_json(plan, keys_only=self._options["keys_only"], new_revision=revision)
+            fixes = [each.key for each in plan.notices if each.kind == t.NoticeKind.KEPT_FIX]
+            keys_only = self._options["keys_only"]
+            show_json(plan, keys_only=keys_only, **kept_fixes(fixes), new_revision=revision)
         else:
             show_outcome(plan, revision)
         return 0

@@ -30,7 +30,9 @@ from kvstore.util.quoting import command
     help="A secret or own value of SOURCE that TARGET does not need. Can be repeated.",
 )
 @click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
-@click.option("--force", is_flag=True, help="Promote even if that breaks a reader.")
+@click.option(
+    "--force", is_flag=True, help="Promote even if that breaks a reader or undoes an emergency fix."
+)
 @unmask_option
 @click.option("--rollout", is_flag=True, help="Roll the change out in steps, as 'kvstore rollout'.")
 @rollout_options
@@ -41,12 +43,12 @@ from kvstore.util.quoting import command
 def promote(client: Client, source_prefix: str, target_prefix: str, **options: Any) -> int:
     """Give one environment the configuration of another.
 
-    The changes are shown first. TARGET gets the keys of SOURCE with their types, and its other
-    keys are deleted.
+    SOURCE and TARGET are two folders, or two services with definitions, which name their promoted
+    layers. The changes are shown first. TARGET gets the keys of SOURCE with their types, and its
+    other keys are deleted. Masked keys and emergency fixes stay as they are.
 
-    Secrets and an environment's own values are never copied or deleted, and nothing is written if
-    TARGET lacks one that SOURCE has. For config/NAME/, these are the keys in secrets/NAME/ and
-    config/NAME-local/, and those that a secret policy masks.
+    The other layers, such as config/NAME-local/ and secrets/NAME/, are never copied. Nothing is
+    written if TARGET would lack a value that SOURCE has in those.
 
     --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """
@@ -62,7 +64,8 @@ def promote(client: Client, source_prefix: str, target_prefix: str, **options: A
         if ErrorKind.PERMISSION_DENIED.matches(error) and "/" not in source_prefix + target_prefix:
             prefixes = command(f"config/{source_prefix}/", f"config/{target_prefix}/")
             error.hint = (
-                f"SOURCE and TARGET are prefixes; did you mean 'kvstore promote {prefixes}'?"
+                "SOURCE and TARGET are folders, unless both have a definition; did you mean "
+                f"'kvstore promote {prefixes}'?"
             )
         raise
     if asks and change.preview.changes and not sys.stdin.isatty():

@@ -361,17 +361,17 @@ class Store(BlockingScope):
     ) -> ChangeResponse:
         """Give one environment the configuration of another, and return the changes.
 
-        The target's other keys are deleted. Secrets and an environment's own values are never
-        copied or deleted.
+        The target's other keys are deleted. Masked keys and emergency fixes stay as they are, and
+        the layers of secrets and own values are never copied.
 
         Args:
-            source: The folder to promote, such as ``config/shop-staging/``.
-            target: The folder to change, such as ``config/shop/``.
+            source: The folder to promote, such as ``config/shop-staging/``, or a defined service.
+            target: The folder to change, such as ``config/shop/``, or a defined service.
             allow_missing: The source's secrets and own values that the target does not need.
             revision: Promote the source as it was at this revision, such as that of a dry run.
             message: The reason for the change.
             dry_run: Only check the change.
-            force: Promote even if that breaks a reader.
+            force: Promote even if that breaks a reader, or undoes an emergency fix.
             unmask: Let a secret get a key that no policy masks.
 
         Raises:

@@ -128,7 +128,7 @@ class PromoteSource(Record):
     """Another environment's configuration, which the request's ``prefix`` should match.
 
     Attributes:
-        source: Its folder.
+        source: Its folder, or its service's name if the request's ``prefix`` is one too.
         revision: Promote it as it was at this revision, such as a dry run's ``base_revision``.
         allow_missing: The names of its secrets and own values that the target does not need.
     """

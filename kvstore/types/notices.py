@@ -34,6 +34,8 @@ class NoticeKind:
     """A prune empties a reader's layer below its prefix, which is the key. It must be forced."""
     GATEWAY: Final = "gateway"
     INVALID_DOCUMENT: Final = "invalid_document"
+    KEPT_FIX: Final = "kept_fix"
+    """The plan leaves the key alone, because it has an emergency fix that the source lacks."""
     KEPT_SECRET: Final = "kept_secret"  # noqa: S105 # a name
     UNINTENDED_ACCESS: Final = "unintended_access"
     """A gateway would admit or deny callers that the change does not name. It must be forced."""

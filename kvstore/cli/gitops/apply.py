@@ -155,7 +155,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         if plan.changes:
             revision = _commit(client, planned, yes=options["yes"], dry_run=options["dry_run"])
     if as_json:
-        show_json(plan, **display, **kept_fixes(planned), new_revision=revision)
+        show_json(plan, **display, **kept_fixes(planned.drift.fixes), new_revision=revision)
     else:
         show_outcome(plan, revision)
     if options["wait"] and not options["dry_run"]:

@@ -1,6 +1,6 @@
 """The options and checks shared by ``diff`` and ``apply``."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,7 +15,6 @@ from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.documents.parsing.reader import FORMATS
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.source_plan import SourcePlan
 from kvstore.tools.gitops.sources import ReadOptions, read_keys
 from kvstore.util.quoting import some_of
 
@@ -99,9 +98,9 @@ def show_notices(plan: Plan, location: Path) -> None:
         print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
 
 
-def kept_fixes(planned: SourcePlan) -> dict[str, Any]:
+def kept_fixes(keys: Sequence[bytes]) -> dict[str, Any]:
     """Return the JSON field that lists the emergency fixes that a plan keeps, if there are any."""
-    fixes = [named("key", key) for key in planned.drift.fixes]
+    fixes = [named("key", key) for key in keys]
     return {"kept_fixes": fixes} if fixes else {}
 
 

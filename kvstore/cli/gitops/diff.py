@@ -72,7 +72,7 @@ def diff(client: Client, location: Path | None, *, keys_only: bool, **options: A
             plan = _compare_with_past(store, read_source(location, options), at, options)
         elif location is not None:
             planned = _compare(store, location, options)
-            plan, fixes = planned.plan, kept_fixes(planned)
+            plan, fixes = planned.plan, kept_fixes(planned.drift.fixes)
         elif at and options["prefix"] is not None:
             plan = _changes_since(store, encoded(options["prefix"]), at)
         else:

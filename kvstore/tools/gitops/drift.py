@@ -6,21 +6,26 @@ emergency fix is kept instead, while the source still has the value that the fix
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import kvstore.types as t
+from kvstore.changes.emergency_fixes import (
+    IN_EMERGENCY,
+    Replaced,
+    is_emergency,
+    kept_notice,
+    unchecked_notice,
+    undone_notice,
+    value_of,
+)
 from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
-from kvstore.changes.sources.stamps import unchecked_deletions
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.baseline import STAMP_ID, SourceHistory, can_undo
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import DIRTY, SourceKeys
-from kvstore.util.quoting import escape_bytes, escape_text, some_of
-
-_EMERGENCY_MARK: Final = "[emergency] "
-"""Members put this before the message of an emergency change."""
+from kvstore.util.quoting import escape_bytes, some_of
 
 
 class Drift(NamedTuple):
@@ -72,28 +77,21 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
         earlier = histories.get(change.key, [])
         if earlier:
             *earlier, version = earlier
-        elif version is not None and _is_emergency(version):
+        elif version is not None and is_emergency(version):
             earlier = _versions_before(store, change.key, version)
         if version is not None and source.stamp and source.stamp.has_seen(version):
             continue
         if version is not None and not force and _is_pending_fix(change, version, earlier, source):
             fixes.append(change.subject)
-            kept = _describe(change, "in an emergency", version)
-            advice = "copy it to the files, or pass --force to undo it"
-            notices.append(
-                t.Notice.info(t.NoticeKind.PLAN, f"keeping an emergency fix: {kept}; {advice}")
-            )
+            notices.append(kept_notice(change, version, "the files"))
             continue
         when = _unseen(store, change, version, earlier, source)
         if when and not force:
             stale_keys.append(change.subject)
         if when := when or _bypassed(version, source):
-            undone = _describe(change, when, version)
-            notices.append(
-                t.Notice.warning(t.NoticeKind.PLAN, f"{undone}, and this plan undoes that")
-            )
+            notices.append(undone_notice(change, when, version))
     if rest := len(added) - len(histories):
-        notices.append(unchecked_deletions(rest))
+        notices.append(unchecked_notice(rest))
     unique = {each.text: each for each in notices}.values()
     return Drift([*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
 
@@ -115,48 +113,32 @@ def _versions_before(store: Store, key: bytes, version: t.KeyVersion) -> list[t.
     return [each for each in versions_of(store, key) if each.revision < version.revision]
 
 
-def _is_emergency(version: t.KeyVersion) -> bool:
-    return version.message.startswith(_EMERGENCY_MARK)
-
-
 def _is_pending_fix(
     change: PlannedChange, fix: t.KeyVersion, earlier: Sequence[t.KeyVersion], source: SourceKeys
 ) -> bool:
     """Check whether a change restores what an emergency fix, or a series of them, replaced."""
-    if not _is_emergency(fix):
+    if not is_emergency(fix):
         return False
-    replaced: list[bytes | None] = []
-    version, older = fix, list(earlier)
-    while _is_emergency(version):
-        if version.version == 1:
-            replaced.append(None)
-        if not older:
-            break
-        version = older.pop()
-        replaced.append(_value(version))
+    replaced = Replaced.by(fix, earlier)
     history, name = source.history, change.key.removeprefix(source.prefix)
     # A file may be stored with its exact bytes, or normalized.
     forms = (source.values[name], source.contents[name]) if name in source.contents else ()
-    restores = any(each in replaced for each in (change.value, *forms))
+    restores = any(each in replaced.values for each in (change.value, *forms))
     if history is None:
         return restores
     since_seconds = fix.time // 1000
     if not restores:
-        if not _is_emergency(version) or version.version == 1:
+        if not replaced.is_compacted:
             return False
         # The replaced version is compacted, but Git shows whether the value predates the fix.
         is_newer = history.had_value(name, change.value, since_seconds=since_seconds)
         if is_newer or not history.had_value(name, change.value):
             return False
     # A commit that adopted the fix, and another that reverts it, are deliberate.
-    after_commit = version.commit.removesuffix(DIRTY)
+    after_commit = replaced.oldest.commit.removesuffix(DIRTY)
     return not history.has_commit(fix.commit) and not history.had_value(
-        name, _value(fix), after_commit=after_commit, since_seconds=since_seconds
+        name, value_of(fix), after_commit=after_commit, since_seconds=since_seconds
     )
-
-
-def _value(version: t.KeyVersion) -> bytes | None:
-    return None if version.deleted else version.value
 
 
 def _unseen(
@@ -178,7 +160,7 @@ def _unseen(
     if is_respelled or history.has_commit(commit) is not False:
         return ""
     # A squashed or rebased branch has other commits, but the same values.
-    if (had_value := history.had_value(name, _value(version))) is None:
+    if (had_value := history.had_value(name, value_of(version))) is None:
         return ""
     if had_value:
         earlier = earlier or _versions_before(store, change.key, version)
@@ -199,10 +181,10 @@ def _is_unseen_rollback(
     for version in reversed(earlier):
         if history.has_commit(commit := version.commit.removesuffix(DIRTY)):
             # A branch that changed a value and changed it back leaves no trace in its squash.
-            if _value(version) == _value(current) and wanted not in between:
+            if value_of(version) == value_of(current) and wanted not in between:
                 return False
-            return history.had_value(name, _value(current), after_commit=commit) is False
-        between.append(_value(version))
+            return history.had_value(name, value_of(current), after_commit=commit) is False
+        between.append(value_of(version))
     return False
 
 
@@ -212,16 +194,4 @@ def _bypassed(version: t.KeyVersion | None, source: SourceKeys) -> str:
         return ""
     if source.history is not None:
         return "outside Git" if version.commit.startswith(STAMP_ID) or not version.commit else ""
-    return "in an emergency" if _is_emergency(version) else ""
-
-
-def _describe(change: PlannedChange, when: str, version: t.KeyVersion | None) -> str:
-    action = "retyped" if change.is_marker else change.kind
-    if change.changes_value:
-        action = "changed" if change.before else "deleted"
-    text = f"{escape_bytes(change.subject)} was {action} {when}"
-    if version is not None:
-        text += f" by {escape_text(version.user)}" if version.user else ""
-        text += f" at revision {version.revision}"
-        text += f' ("{escape_text(version.message)}")' if version.message else ""
-    return text
+    return IN_EMERGENCY if is_emergency(version) else ""

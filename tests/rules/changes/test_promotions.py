@@ -1,4 +1,4 @@
-"""A promotion copies the configuration, and never a secret or an environment's own value."""
+"""A promotion copies the promoted layer, unless the target would then lack a value."""
 
 import json
 from urllib.parse import urlencode
@@ -7,8 +7,9 @@ import pytest
 
 import kvstore
 from kvstore import types as t
-from kvstore.client import prefix_end
+from kvstore.client import attributed, prefix_end
 from kvstore.errors import KvError
+from kvstore.types.definitions import definition_key
 from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
@@ -41,7 +42,13 @@ WAYS = {
     "python": lambda site, it: in_python(site, *it),
     "console": lambda site, it: in_console(site, *it),
 }
-PROMOTED = {"config/shop/rps": "200", "config/shop/new": "x", "config/shop/old": None}
+PROMOTED = {
+    "config/shop/rps": "200",
+    "config/shop/new": "x",
+    "config/shop/queue": "default",
+    "config/shop/old": None,
+    "config/shop/db/password": None,
+}
 
 
 def mask(site):
@@ -59,13 +66,15 @@ OWN_VALUES = Rule(
         "config/shop-staging/new": "x",
         "config/shop/rps": "100",
         "config/shop/old": "x",
-        # Only staging has moved these out of its configuration.
         "config/shop-staging-local/DB_HOST": "staging-db",
-        "config/shop/db/host": "prod-db",
+        "config/shop-local/db/host": "prod-db",
+        # The password has moved to both layers of secrets.
         "secrets/shop-staging/db/password": "staging",
+        "secrets/shop/db/password": "prod",
         "config/shop/db/password": "prod",
-        # Only production has moved this one.
-        "config/shop-staging/queue": "staging-queue",
+        # Each environment overrides one name.
+        "config/shop-staging-local/rps": "2",
+        "config/shop-staging/queue": "default",
         "config/shop-local/queue": "prod-queue",
         # Policies mask these.
         "config/shop-staging/token": "staging",
@@ -107,7 +116,7 @@ OWN_VALUES = Rule(
 )
 
 
-def missing(name, stored, secret=b""):
+def missing(name, stored, secret=b"", changes=frozendict()):
     def prepare(site):
         if secret:
             site.client.policy_set(t.Policy(secret, secret=True))
@@ -124,7 +133,7 @@ def missing(name, stored, secret=b""):
                 "no value for db/key.*--allow-missing",
                 kind="missing_values",
             ),
-            Done("allowed", (STAGING, PRODUCTION, "db/key"), {"config/shop/rps": "200"}),
+            Done("allowed", (STAGING, PRODUCTION, "db/key"), {"config/shop/rps": "200", **changes}),
         ],
     )
 
@@ -134,6 +143,16 @@ def missing(name, stored, secret=b""):
     missing("own value", {"config/shop-staging-local/db/key": "x"}),
     missing("value of a whole file", {"config/shop-staging-local/": "db: {key: x}"}),
     missing("secret", {"secrets/shop-staging/db/key": "x"}),
+    missing(
+        "value that would be pruned",
+        {"config/shop-staging-local/db/key": "x", "config/shop/db/key": "y"},
+        changes={"config/shop/db/key": None},
+    ),
+    missing(
+        "secret with a promoted default",
+        {"secrets/shop-staging/db/key": "x", "config/shop-staging/db/key": "dev"},
+        changes={"config/shop/db/key": "dev"},
+    ),
     missing("masked key", {"config/shop-staging/db/key": "x"}, b"config/shop-staging/db/key"),
     missing(
         "placeholder",
@@ -143,6 +162,151 @@ def missing(name, stored, secret=b""):
 )
 def test_rule(row, site):
     row.check(site)
+
+
+def define(site, name, *layers, promoted=""):
+    site.db.put(definition_key(name), json.dumps({"layers": layers, "promoted": promoted}))
+
+
+def start(site, name, *layers):
+    prefixes = urlencode([("prefix", each) for each in layers])
+    site.rest("PUT", f"/v1/instances/{name}?{prefixes}&session=s&ttl=5m", {"revision": 1})
+
+
+def define_both(site):
+    define(site, "web-test", "base/", "test/web/", "test/own/", promoted="test/web/")
+    define(site, "web", "base/", "live/web/", "live/own/", "hosts/{host}/", promoted="live/web/")
+    define(site, "bare", "live/web/")
+    site.db.put(definition_key("broken"), "{")
+
+
+@rows(
+    Rule(
+        name="definitions",
+        given={
+            "base/log": "info",
+            "test/web/rps": "200",
+            "test/own/log": "debug",
+            "test/own/db": "a",
+            "live/own/db": "b",
+        },
+        prepare=define_both,
+        ways=WAYS,
+        outcomes=[
+            Done("services", ("web-test", "web"), {"live/web/rps": "200"}),
+            Done("folders", ("test/web/", "live/web/"), {"live/web/rps": "200"}),
+            Rejected(
+                "undefined target",
+                ("test/web/", "next/web/"),
+                "no value for db, log",
+                kind="missing_values",
+            ),
+            Rejected(
+                "undefined service",
+                ("web-test", "wbe"),
+                "both have a definition",
+                kind="source_not_found",
+            ),
+            Rejected(
+                "no promoted layer",
+                ("web-test", "bare"),
+                "bare has no promoted layer",
+                kind="invalid_prefix",
+            ),
+        ],
+    )
+)
+def test_definitions(row, site):
+    row.check(site)
+
+
+def test_definitions_do_not_redirect_a_promotion_of_folders(site):
+    define_both(site)
+    site.db.put("test/web/rps", "200")
+    site.db.put("web-test/rps", "300")
+    assert [each.key for each in site.db.promote("web-test", "web").changes] == [b"web/rps"]
+
+
+@pytest.fixture
+def debugged(site):
+    """Staging overrides the log level of the shared layer."""
+    site.db.put("config/base/log", "info")
+    site.db.put("config/shop-staging-local/log", "debug")
+    site.db.put(f"{STAGING}rps", "200")
+    site.db.put(f"{PRODUCTION}rps", "100")
+
+
+@pytest.mark.usefixtures("debugged")
+def test_value_must_be_in_the_layers_of_every_running_instance(site):
+    site.rest("GET", f"/v1/config?prefix=config/base/&prefix={PRODUCTION}")
+    start(site, "staging", PRODUCTION, STAGING, "config/shop-staging-local/")
+    with pytest.raises(RejectedError, match="no value for log"):
+        site.cli(f"{PROMOTE} --dry-run")
+    start(site, "a", "config/base/", PRODUCTION)
+    site.cli(f"{PROMOTE} --dry-run")
+    start(site, "b", PRODUCTION, "hosts/b/")
+    with pytest.raises(RejectedError, match="no value for log"):
+        site.cli(f"{PROMOTE} --dry-run")
+    site.db.put("hosts/b/log", "warn")
+    site.cli(f"{PROMOTE} --dry-run")
+
+
+@pytest.mark.usefixtures("debugged")
+def test_shared_default_is_no_substitute_for_a_secret(site):
+    define(site, "shop", "config/base/", PRODUCTION, "secrets/shop/")
+    site.cli(f"{PROMOTE} --dry-run")
+    site.db.put("secrets/shop-staging/log", "x")
+    with pytest.raises(RejectedError, match="Store each as a secret under secrets/shop/"):
+        site.cli(f"{PROMOTE} --dry-run")
+
+
+def fix(site):
+    site.client.policy_set(t.Policy(f"{PRODUCTION}ads".encode(), require_rollout=True))
+    with attributed("overload", emergency=True):
+        site.db.put(f"{PRODUCTION}ads", "on")
+        site.db.put(f"{PRODUCTION}rps", "50")
+        site.db.put(f"{PRODUCTION}shed", "on")
+        site.db.delete(f"{PRODUCTION}ads")
+    site.db.put(f"{STAGING}title", "new")
+
+
+def lists_fixes(_site, result):
+    assert str(result).count("keeping an emergency fix") == 3
+
+
+FIXED = Rule(
+    name="emergency fixes",
+    given={f"{STAGING}rps": "100", f"{STAGING}ads": "on", f"{PRODUCTION}rps": "100"},
+    prepare=fix,
+    ways=WAYS,
+    outcomes=[Done("kept", (STAGING, PRODUCTION), {f"{PRODUCTION}title": "new"}, lists_fixes)],
+)
+
+
+@rows(FIXED)
+def test_emergency_fixes(row, site):
+    row.check(site)
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+@pytest.mark.parametrize(
+    ("edits", "options", "result"),
+    [([], "", "50"), ([], "--force", "100"), (["200"], "", "200"), (["50", "100"], "", "100")],
+)
+def test_emergency_fix_stays_until_the_source_changes(site, edits, options, result, is_compacted):
+    for each in (STAGING, PRODUCTION):
+        site.db.put(f"{each}rps", "100")
+    with attributed("overload", emergency=True):
+        site.db.put(f"{PRODUCTION}rps", "50")
+    if is_compacted:
+        site.cli(f"compaction {site.db.put('other', 'x')} --physical")
+    for each in edits:
+        site.db.put(f"{STAGING}rps", each)
+    output = site.cli(f"{PROMOTE} --yes -w json {options}")
+    assert site.contents()[f"{PRODUCTION}rps"] == result
+    is_kept = result == "50"
+    assert ('"kept_fixes":[{"key":"config/shop/rps"}]' in output) == is_kept
+    assert ("this plan undoes that" in output) != is_kept
 
 
 def test_types_and_order_are_promoted(site):
@@ -230,6 +394,15 @@ def test_pipeline_promotes_without_reading_the_secrets(site, promote_as):
     assert promote_as([PRODUCTION], [STAGING]) == [b"config/shop/rps"]
 
 
+@pytest.mark.parametrize("write", [[PRODUCTION], ["config/", "secrets/"]])
+@pytest.mark.usefixtures("debugged")
+def test_result_does_not_depend_on_the_caller(site, promote_as, write):
+    define(site, "shop", "config/base/", PRODUCTION, "config/shop-local/", "secrets/shop/")
+    site.db.put("config/shop-local/api_key", "y")
+    site.db.put(f"{PRODUCTION}api_key", "moved")
+    assert promote_as(write, [STAGING]) == [b"config/shop/api_key", b"config/shop/rps"]
+
+
 def test_pipeline_learns_only_how_many_secrets_are_missing(promote_as):
     with pytest.raises(KvError, match="lacks 1 secret") as error:
         promote_as(["config/"])
@@ -247,11 +420,15 @@ def test_developer_is_told_which_of_stagings_secrets_production_lacks(site, prom
     [
         ([], ["config/"], "write permission on config/shop/"),
         (["config/", "secrets/shop/"], [], "read permission on secrets/shop-staging/"),
-        ([PRODUCTION], [STAGING], "read permission on config/shop-local/"),
+        (
+            [PRODUCTION, "secrets/shop/"],
+            [STAGING, "secrets/shop-staging/"],
+            "read permission on config/shop-staging-local/",
+        ),
     ],
 )
 def test_hidden_layers_are_not_compared_for_others(site, promote_as, write, read, needed):
-    site.db.put("config/shop-local/db/host", "prod-db")
+    site.db.put("config/shop-staging-local/db/host", "staging-db")
     with pytest.raises(KvError, match="permission denied") as error:
         promote_as(write, read)
     assert needed in error.value.hint

@@ -52,7 +52,7 @@ class _UndoQuery(_ChangeQuery, frozen=True):
 
 
 class _PromoteQuery(_UndoQuery, frozen=True):
-    from_: Annotated[Bytes, "the folder to promote, which is required"] = b""
+    from_: Annotated[Bytes, "the folder or service to promote, which is required"] = b""
     revision: Annotated[Number, "promote the folder as it was at a dry run's revision"] = 0
     allow_missing: Annotated[
         Bytes, "the secrets and own values that the target does not need (comma-separated)"

@@ -218,6 +218,11 @@ class MemberHost:
         self.is_quick &= len(lists) <= QUICK_ITEMS_MAX
         return tuple(sorted({layer for layers in lists for layer in layers}))
 
+    async def instance_layers(self, prefix: bytes) -> Sequence[Sequence[bytes]]:
+        """Return the layer lists of the running instances, whatever the caller's permissions."""
+        readers = await on_loop(partial(self._parts.instances.under, prefix, []))
+        return sorted({tuple(each.prefixes) for each in readers})
+
     async def has_merged_tag(self, prefix: bytes, tags: Sequence[str]) -> bool:
         """Check whether a prefix's merged document has one of these tags, in any format."""
         read = t.ConfigViewRequest(t.Reporter([prefix]))
