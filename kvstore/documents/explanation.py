@@ -58,16 +58,26 @@ def _disagreements(parsed: ParsedLayers) -> Iterator[str]:
     except ValueError as error:
         yield f"the flat formats cannot merge these layers: {error}"
         return
-    for origin, setting in {**each for each in results.values()}.items():
-        if missing := [formats for formats, result in results.items() if origin not in result]:
+    settings = {**each for each in results.values()}
+    nulls = {each.path for each in settings.values() if each.value is None}
+    for origin, setting in settings.items():
+        missing = ", ".join(formats for formats, result in results.items() if origin not in result)
+        if not missing or any(setting.path[:end] in nulls for end in range(len(setting.path))):
+            continue
+        has_replaced_section = any(len(it.path) > len(setting.path) for it in setting.overrides)
+        if setting.value is None and has_replaced_section:
+            effect = f"hides an earlier section, except in {missing}"
+            yield f"{_subject(setting)} is null, which {effect}"
+        else:
             yield (
-                f"{_subject(setting)} has no effect in {', '.join(missing)}, but has in the other "
-                "formats; give it the same spelling and nesting in every layer"
+                f"{_subject(setting)} has no effect in {missing}, but has in the other formats; "
+                "give it the same spelling and nesting in every layer"
             )
 
 
 def _by_origin(merge: Merge) -> dict[tuple[str, tuple[bytes, ...]], Setting]:
-    return {(each.name, each.keys): each for each in merge.settings() if each.value != {}}
+    values = (each for each in merge.settings() if each.value != {} and not each.is_bare)
+    return {(each.name, each.keys): each for each in values}
 
 
 def _subject(setting: Setting) -> str:

@@ -29,6 +29,7 @@ from kvstore.documents.values import (
     Unquoted,
     WrittenFloat,
     WrittenInt,
+    bare_paths,
     parse_document,
     parse_scalar,
     parse_spelled,
@@ -363,6 +364,16 @@ def _settings_of(layer: TypedLayer, tick: Callable[[], None]) -> list[Setting]:
     """Return a layer's leaves. A key overrides the value that a file above it has at its path."""
     is_dotted = any(entry.hint.dotted for each in layer.sources.values() for entry, _ in each)
     settings = []
+    bare_by_key: dict[bytes, set[Path]] = {}
+
+    def is_bare(path: Path, entry: _Entry) -> bool:
+        """Check whether a null is written without text, in its own key or in a file."""
+        if len(path) == len(entry.path):
+            return not entry.data.strip()
+        if entry.key not in bare_by_key:
+            bare_by_key[entry.key] = bare_paths(entry.data.decode(), tick)
+        return path[len(entry.path) :] in bare_by_key[entry.key]
+
     pending: list[tuple[Path, Any, list[tuple[_Entry, Any]]]] = [((), layer.document, [])]
     while pending:
         tick()
@@ -377,7 +388,10 @@ def _settings_of(layer: TypedLayer, tick: Callable[[], None]) -> list[Setting]:
             entry, _ = sources.pop()
             overrides = tuple(Setting(path, each, (old.key,)) for old, each in reversed(sources))
             is_untyped = not entry.hint.kind and path in layer.sources
-            settings.append(Setting(path, value, (entry.key,), overrides, is_dotted, is_untyped))
+            setting = Setting(path, value, (entry.key,), overrides, is_dotted, is_untyped)
+            if value is None and is_bare(path, entry):
+                setting = setting._replace(is_bare=True)
+            settings.append(setting)
     return settings
 
 

@@ -8,7 +8,8 @@ In JSON and YAML, a name holds either a value or other names. In a flat format, 
 
     earlier        later              nested             flat
     db: {url: a}   db.url: b          db: {url: b}       the same
-    db: {url: a}   db:                db: null           db: {url: a}
+    db: {url: a}   db:                db: {url: a}       the same
+    db: {url: a}   db: null           db: null           db: {url: a}
     log: WARN      log: {sql: INFO}   log: {sql: INFO}   log: WARN, log.sql: INFO
     ids: [1, 2]    ids[0]: 3          ids: [3]           the same, as in Spring
     ids: [1, 2]    ids[1]: 3          ids: [1, 3]        the same; Spring rejects such a gap
@@ -36,6 +37,8 @@ class Setting(NamedTuple):
         overrides: The settings that this one replaces, the latest first.
         is_dotted: Whether it comes from a properties file, whose dots separate levels.
         is_untyped: Whether its key is plain text, without a recorded type.
+        is_bare: Whether it is a name without a value, such as ``db:``. It is null, but unlike a
+            written null, it hides no object.
     """
 
     path: Path
@@ -44,6 +47,7 @@ class Setting(NamedTuple):
     overrides: tuple[Setting, ...] = ()
     is_dotted: bool = False
     is_untyped: bool = False
+    is_bare: bool = False
 
     @property
     def name(self) -> str:
@@ -190,6 +194,8 @@ class Merge:
             self._tick()
             place = self._reconciled(setting, olds, occupied)
             placed = setting if place == setting.path else setting._replace(path=place)
+            if setting.is_bare and not self._is_flat and [old.value for old in olds] == [{}]:
+                placed = placed._replace(value={})
             yield path, placed.overriding(olds) if olds else placed
 
     def _reconciled(self, setting: Setting, earlier: list[Setting], occupied: _Occupied) -> Path:
@@ -251,7 +257,8 @@ class Merge:
             siblings = self._children.setdefault(path, {})
             path += (step,)
             siblings[path] = None
-        if path in self._children and not self._is_flat and not isinstance(setting.value, dict):
+        hides = not (self._is_flat or setting.is_bare or isinstance(setting.value, dict))
+        if hides and path in self._children:
             conflicts += self._below(path)
         if conflicts and not self._is_flat:
             setting = setting.overriding(conflicts)

@@ -88,6 +88,10 @@ class Unquoted(str):
     __slots__ = ()
 
 
+BARE: Final = msgspec.Raw(b"null")
+"""The null of a name without a value, which YAML writes as ``db:``. Compare it by identity."""
+
+
 def unquoted_kind(text: str) -> str:
     """Return the hint for a plain scalar on which YAML versions disagree, or an empty string.
 
@@ -222,6 +226,23 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     return document
 
 
+def bare_paths(text: str, tick: Callable[[], None]) -> set[tuple[str, ...]]:
+    """Return the paths of the names without a value, in a text that ``parse_document`` accepts."""
+    text = text.removeprefix("\ufeff")
+    if _LOOKS_LIKE_JSON.match(text):
+        return set()
+    paths = set()
+    pending: list[tuple[tuple[str, ...], Node | None]] = [((), _read_root(text, tick))]
+    while pending:
+        tick()
+        path, node = pending.pop()
+        if isinstance(node, Mapping):
+            pending += [((*path, key.text), value) for key, value in node.entries]
+        elif isinstance(node, Scalar) and node.is_null and not node.text:
+            paths.add(path)
+    return paths
+
+
 def _too_deep() -> ParseError:
     return ParseError(f"the value is nested more than {DEPTH_MAX} levels deep")
 
@@ -282,11 +303,15 @@ def _check_size(document: Any, tick: Callable[[], None]) -> None:
     raise _too_deep()
 
 
+def _read_root(text: str, tick: Callable[[], None]) -> Node | None:
+    # The bound on aliases admits every document that ``_check_size`` does.
+    documents = read_yaml(text, alias_bytes_max=2 * CHARACTERS_MAX, is_secret=True, tick=tick)
+    return only_document(documents)
+
+
 def _parse_yaml(text: str, tick: Callable[[], None]) -> Any:
     try:
-        # The bound on aliases admits every document that ``_check_size`` does.
-        documents = read_yaml(text, alias_bytes_max=2 * CHARACTERS_MAX, is_secret=True, tick=tick)
-        root = only_document(documents)
+        root = _read_root(text, tick)
         return None if root is None else _value(root, tick)
     except YamlError as error:
         position = f"line {error.line}, column {error.column}"

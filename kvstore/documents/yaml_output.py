@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.documents.values import Unquoted, WrittenFloat, WrittenInt
+from kvstore.documents.values import BARE, Unquoted, WrittenFloat, WrittenInt
 
 _KEY_BYTES_MAX: Final = 1000
 """A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
@@ -67,6 +67,8 @@ def _collection(value: dict[Any, Any] | list[Any], indent: str, start: str) -> I
             yield f"{head} {child if _WORD.fullmatch(child) else _string(child, inner)}\n"
         elif isinstance(child, bytes):
             yield f"{head} {_data(child, inner)}\n"
+        elif child is BARE and not isinstance(name, int):
+            yield f"{head}\n"
         elif not (child and isinstance(child, _COLLECTIONS)):
             yield f"{head} {_literal(child)}\n"
         elif isinstance(name, int):

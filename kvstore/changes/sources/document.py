@@ -27,8 +27,9 @@ from kvstore.documents.parsing.reader import NO_KEYS
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
-from kvstore.documents.planning.listing import Listing, stored_layer
+from kvstore.documents.planning.listing import Listing, stored_layer, stored_leaves
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
+from kvstore.documents.planning.unchanged import with_bare_names
 from kvstore.documents.properties import dotted_key, dotted_prefixes, property_of
 from kvstore.documents.whole_file import is_whole_file
 from kvstore.errors import ErrorKind, KvError
@@ -140,6 +141,9 @@ def plan_write(
     is_blank = not any(leaf.name or leaf.value for leaf in leaves)
     if write.stored and not write.patch and is_blank and b"{}" not in write.document:
         raise FormatError(_NO_VALUES)
+    # JSON has no bare names, and a document that was read and changed has none either.
+    if not is_edit and (write.format == "json" or has_read(request)):
+        leaves = with_bare_names(stored_leaves(prefix, managed), leaves)
     if not (is_edit or leaves):
         notes = [*notes, NO_KEYS]
     if write.whole or (write.stored and prefix in managed.items):

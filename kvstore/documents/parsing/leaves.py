@@ -11,7 +11,7 @@ from kvstore.documents.layers import is_unquoted, typed_value
 from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import dotted_name
-from kvstore.documents.values import Unquoted, encode_stored, unquoted_kind, with_unquoted
+from kvstore.documents.values import BARE, Unquoted, encode_stored, unquoted_kind, with_unquoted
 from kvstore.util.text_encoding import decode_text
 
 _KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
@@ -37,6 +37,8 @@ class Leaf(NamedTuple):
         if isinstance(value, str):
             kind = unquoted_kind(value) if isinstance(value, Unquoted) else "string"
             return cls(path, value.encode(), Hint(kind, slashes=slashes_of(path)))
+        if value is BARE:
+            return cls(path, b"", Hint("null", slashes=slashes_of(path)))
         text = encode_stored(value)
         kind = _KINDS.get(text[:1], "number")
         return cls(path, text, Hint(kind, slashes=slashes_of(path)))
@@ -52,6 +54,11 @@ class Leaf(NamedTuple):
         return dotted_name([name.decode(errors="surrogateescape") for name in self.path])
 
     @property
+    def is_bare(self) -> bool:
+        """Whether this is a name without a value, such as ``db:``, and not a written null."""
+        return self.hint.kind == "null" and not self.value
+
+    @property
     def is_empty_object(self) -> bool:
         """Whether this is ``{}``, which a patch merges like any other object."""
         return (self.hint.kind, self.value) == ("json", b"{}")
@@ -59,6 +66,8 @@ class Leaf(NamedTuple):
 
 def typed(text: str, kind: str) -> Any:
     """Read text as its type, keeping the digits of numbers. Text that does not fit is a string."""
+    if kind == "null" and not text:
+        return BARE
     try:
         value = typed_value(text, kind or "string")
     except ValueError:
@@ -78,6 +87,8 @@ def with_digits(node: Node) -> Any:
         return list(map(with_digits, node))
     if node.is_unquoted:
         return Unquoted(node.text.decode())
+    if node.literal == "null" and not node.text:
+        return BARE
     return msgspec.Raw(node.literal) if node.literal else node.text.decode()
 
 

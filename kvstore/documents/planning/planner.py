@@ -197,7 +197,7 @@ def _as_stored(
 
 def _without_headings(written: Sequence[Leaf], stored: Sequence[Leaf]) -> list[Leaf]:
     """Omit each empty value, such as that of ``db:``, which has stored keys below it."""
-    empty = {leaf.path for leaf in written if leaf.hint.kind == "null" and not leaf.value}
+    empty = {leaf.path for leaf in written if leaf.is_bare}
     parents = {leaf.path[:end] for leaf in stored if empty for end in range(1, len(leaf.path))}
     headings = empty & parents
     return [leaf for leaf in written if leaf.path not in headings]

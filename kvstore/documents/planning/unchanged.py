@@ -33,6 +33,15 @@ def with_stored_leaves(stored: Sequence[Leaf], written: Sequence[Leaf]) -> list[
     return result
 
 
+def with_bare_names(stored: Sequence[Leaf], written: Sequence[Leaf]) -> list[Leaf]:
+    """Keep each stored bare name that a document has as null, which is how a read shows it."""
+    bare = {leaf.path for leaf in stored if leaf.is_bare}
+    return [
+        leaf._replace(value=b"") if leaf.hint.kind == "null" and leaf.path in bare else leaf
+        for leaf in written
+    ]
+
+
 def by_owner(leaves: Sequence[Leaf], stored: Collection[NamePath]) -> dict[NamePath, list[Leaf]]:
     """Group the leaves that are members of one stored value, which is then an object."""
     groups: dict[NamePath, list[Leaf]] = {}

@@ -15,6 +15,7 @@ _FILES: Final = {
     "dotted": ("format=properties", "db.host=db2\ndb.pool-size=5\n"),
     "env": ("format=env", "DB_HOST=db3\nLOG_LEVEL=debug\n"),
     "whole": ("format=yaml&whole", "# Stored as one key.\ndb: {port: 7432}\n"),
+    "bare": ("format=yaml", "db:\n  # port: 9432\n"),
 }
 _KEYS: Final = {
     "plain": {"db/port": "8432", "db/ssl": "false", "limits": '{"rps": 5}', "line": "text\n"},

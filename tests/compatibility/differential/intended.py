@@ -20,4 +20,10 @@ class Intended(NamedTuple):
 CORRECTED_STEPS: Final[dict[str, str]] = {}
 """The steps of ``test_lifecycles.py`` that the release got wrong, and their correct results."""
 
-INTENDED: Final[list[Intended]] = []
+INTENDED: Final[list[Intended]] = [
+    Intended(
+        r"^GET /v1/config\?prefix=layers/(yaml|json|whole|plain)/&prefix=layers/bare/"
+        r"&format=(json|yaml)$",
+        "A bare 'db:' hides no section. The changelog lists this break.",
+    ),
+]

@@ -1,115 +1,157 @@
-"""An override's empty section does not hide the base layer's values by accident."""
+"""An override's bare ``db:`` hides nothing. Only a written null hides the base layer's section."""
 
+import json
 from pathlib import Path
 
+import msgspec
 import pytest
+import yaml
 
-from tests.rules.changes.site import RejectedError
-from tests.rules.changes.table import Done, Rejected, Rule, rows
+from tests.rules.changes.table import Done, Rule, rows
 
 READ = "/v1/config?prefix=base/&prefix=prod/&format="
-BASE = {"db": {"host": "a", "pool": 5}, "port": 80, "ids": [1]}
-COMMENTED = "port: 81\ndb:\n#  pool: 9\n"
-HIDES = "db is null in prod/db, which hides .* remove the line 'db:' too.*force"
-NULL_DB = {"prod/db": "", "prod/db/pool": None}
+DB = {"host": "a", "pool": 5}
+BASE = {"db": DB, "port": 80, "ids": [1], "labels": {}}
+BARE = "port: 81\ndb:\n#  pool: 9\n"
+NULL = "port: 81\ndb: null\n"
 
 
-def serve(site, format_name="json"):
+def serve(site):
     site.db.apply("base/", BASE)
     site.db.apply("prod/", {"port": 81, "db": {"pool": 9}})
-    site.rest("GET", READ + format_name)
+    site.rest("GET", f"{READ}json")
 
 
-def apply(site, text, options="--prune"):
+def apply(site, text, prefix="prod/"):
     Path("prod.yaml").write_text(text)
-    return site.cli(f"apply prod.yaml --prefix prod/ --yes {options}")
+    return site.cli(f"apply prod.yaml --prefix {prefix} --yes --prune")
 
 
-def upload(send, text, force):
-    return send("PUT", f"/v1/config?prefix=prod/&format=yaml&{force}", text)
+def upload(send, text, options=""):
+    return send("PUT", f"/v1/config?prefix=prod/&format=yaml&prune=true&{options}", text)
 
 
-def reads_db(expected):
+def merged_db(site):
+    return site.rest("GET", f"{READ}json")["db"]
+
+
+def reads(**expected):
     def check(site, result):
-        assert site.rest("GET", f"{READ}json")["db"] == expected
+        assert site.rest("GET", f"{READ}json") == BASE | expected
         assert "same spelling" not in str(result)
+        assert ("hides an earlier section" in str(result)) == (expected.get("db", DB) is None)
 
     return check
 
 
-NULL_SECTION = Rule(
-    name="null over a mapping",
-    prepare=serve,
-    ways={
-        "cli": lambda site, it: apply(site, it[0], f"--prune {it[1] and '--force'}"),
-        "rest": lambda site, it: upload(site.rest, *it),
-        "console": lambda site, it: upload(site.console, *it),
-        "python": lambda site, it: site.python(
-            lambda db: db.apply("prod/", it[0], format="yaml", prune=True, force=bool(it[1]))
-        ),
-    },
-    outcomes=[
-        Rejected("last line commented out", (COMMENTED, ""), HIDES, kind="breaks_reader"),
-        Done("heading removed", ("port: 81", ""), {"prod/db/pool": None}, reads_db(BASE["db"])),
-        Done("forced", (COMMENTED, "force"), NULL_DB, reads_db(None)),
-        Done(
-            "over a scalar, a list and nothing",
-            ("port:\ndb: {pool: 9}\nids:\nnew:\n", ""),
-            dict.fromkeys(["prod/port", "prod/ids", "prod/new"], ""),
-        ),
-    ],
+WAYS = {
+    "cli": apply,
+    "rest": lambda site, it: upload(site.rest, it),
+    "console": lambda site, it: upload(site.console, it),
+    "python": lambda site, it: site.python(
+        lambda db: db.apply("prod/", it, format="yaml", prune=True)
+    ),
+}
+
+
+def respelled(name, old, new, value, db):
+    return Rule(
+        name=name,
+        prepare=lambda site: (serve(site), apply(site, old)),
+        ways=WAYS,
+        outcomes=[Done("takes effect", new, {"prod/db": value}, reads(port=81, db=db))],
+    )
+
+
+@rows(
+    Rule(
+        name="null over a mapping",
+        prepare=serve,
+        ways=WAYS,
+        outcomes=[
+            Done("bare", BARE, {"prod/db": "", "prod/db/pool": None}, reads(port=81)),
+            Done("null", NULL, {"prod/db": "null", "prod/db/pool": None}, reads(port=81, db=None)),
+            Done(
+                "bare over a scalar, a list, an empty mapping and nothing",
+                "port:\ndb: {pool: 9}\nids:\nlabels:\nnew:\n",
+                dict.fromkeys(["prod/port", "prod/ids", "prod/labels", "prod/new"], ""),
+                reads(port=None, db=DB | {"pool": 9}, ids=None, new=None),
+            ),
+        ],
+    ),
+    respelled("bare to null", BARE, NULL, "null", None),
+    respelled("null to bare", NULL, BARE, "", DB),
 )
-
-
-@rows(NULL_SECTION)
 def test_rule(row, site):
     row.check(site)
 
 
-@pytest.mark.parametrize("format_name", ["json", "yaml", "dotnet"])
-def test_prune_below_a_stored_heading_is_rejected(site, format_name):
-    serve(site, format_name)
-    apply(site, COMMENTED, "")
-    assert site.contents()["prod/db/pool"] == "9"
-    with pytest.raises(RejectedError, match=HIDES):
-        apply(site, COMMENTED)
+class Db(msgspec.Struct):
+    host: str
+    pool: int
 
 
-def test_stored_null_does_not_stop_later_changes(site):
-    serve(site)
-    apply(site, f"{COMMENTED}cache:\n", "--prune --force")
-    apply(site, "cache:\ndb:\nport: 82\n")
-    site.db.apply("base/", BASE | {"cache": {"size": 1}})
-    assert site.rest("GET", f"{READ}json") == {"db": None, "port": 82, "ids": [1], "cache": None}
+class Settings(msgspec.Struct):
+    db: Db | None
+
+
+@pytest.mark.parametrize("options", ["", "whole"])
+@pytest.mark.parametrize(("text", "db"), [(BARE, DB), (NULL, None), ("db: ~\n", None)])
+def test_all_readers_of_nested_formats_agree(site, text, db, options):
+    site.db.apply("base/", BASE)
+    upload(site.rest, text, options)
+    assert merged_db(site) == db
+    assert site.rest("GET", f"{READ}dotnet")["db"] == db
+    assert yaml.safe_load(site.rest("GET", f"{READ}yaml"))["db"] == db
+    assert json.loads(site.cli("render - --format json --prefix base/ --prefix prod/"))["db"] == db
+    with site.db.settings(Settings, "base/", "prod/") as settings:
+        assert msgspec.to_builtins(settings.value.db) == db
 
 
 @pytest.mark.parametrize("format_name", ["properties", "env"])
-def test_null_passes_if_all_readers_have_flat_formats(site, format_name):
-    serve(site, format_name)
-    apply(site, COMMENTED)
+def test_flat_formats_keep_the_section(site, format_name):
+    serve(site)
+    apply(site, BARE)
     assert b"host" in site.rest("GET", READ + format_name).lower()
 
 
-def test_null_passes_without_a_reader(site):
-    site.db.apply("base/", BASE)
-    apply(site, COMMENTED)
-    assert site.rest("GET", f"{READ}json")["db"] is None
+@pytest.mark.parametrize("key", ["", "app.yaml"])
+def test_bare_name_inside_a_stored_file_hides_nothing(site, key):
+    site.db.put(f"base/{key}", "db: {pool: {size: 5}, tls: {verify: true}}")
+    site.db.put(f"prod/{key}", "db:\n  pool:\n  tls: null\n")
+    merged = site.rest("GET", f"{READ}json")
+    assert merged.get(key, merged) == {"db": {"pool": {"size": 5}, "tls": None}}
 
 
-def test_null_in_a_middle_layer_is_rejected(site):
-    site.db.apply("base/", BASE)
-    site.db.apply("prod/", {"port": 81})
+def test_bare_name_in_a_middle_layer_hides_nothing(site):
+    serve(site)
+    apply(site, BARE)
     site.db.apply("host/", {"db": {"pool": 1}})
-    site.rest("GET", f"{READ}json&prefix=host/")
-    with pytest.raises(RejectedError, match=HIDES):
-        apply(site, COMMENTED)
+    assert site.rest("GET", f"{READ}json&prefix=host/")["db"] == DB | {"pool": 1}
 
 
-def test_null_may_replace_a_scalar_that_already_hides_the_mapping(site):
+@pytest.mark.parametrize(("text", "db"), [(BARE, DB), (NULL, None)])
+@pytest.mark.parametrize("export_format", ["document", "yaml"])
+def test_export_keeps_the_two_apart(site, text, db, export_format):
+    serve(site)
+    apply(site, text, "old/")
+    apply(site, site.cli(f"export old/ - --format {export_format}"))
+    assert merged_db(site) == db
+
+
+def test_patch_of_a_whole_file_keeps_its_bare_name(site):
     site.db.apply("base/", BASE)
-    site.db.apply("region/", {"db": "none"})
-    site.db.apply("prod/", {"port": 81})
-    read = "/v1/config?prefix=base/&prefix=region/&prefix=prod/&format=json"
-    site.rest("GET", read)
-    apply(site, COMMENTED)
-    assert site.rest("GET", read)["db"] is None
+    upload(site.rest, "port: 81\ndb:\n", "whole")
+    site.rest("PATCH", "/v1/config?prefix=prod/", {"port": 82})
+    assert site.contents()["prod/"] == "port: 82\ndb:\n"
+
+
+@pytest.mark.parametrize("format_name", ["json", "yaml"])
+@pytest.mark.parametrize("stored", ["", "stored"])
+def test_reading_and_writing_back_keeps_a_bare_name(site, format_name, stored):
+    serve(site)
+    apply(site, BARE)
+    target = f"/v1/config?prefix=prod/&format={format_name}&{stored}"
+    etag = upload(site.rest, BARE, "dry_run")["etag"]
+    condition = {"If_Match": etag} if format_name == "yaml" else {}
+    assert site.rest("PUT", target, site.rest("GET", target), **condition)["changes"] == []

@@ -1,12 +1,8 @@
-"""Finds the written values that a reader overrides, and those that override a secret or a type.
-
-It also finds the nulls that hide a mapping of an earlier layer.
-"""
+"""Finds the written values that a reader overrides, and those that override a secret or a type."""
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
 from typing import Any, NamedTuple
 
 from kvstore import types as t
@@ -21,7 +17,7 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.schemas.checker import key_text
 from kvstore.schemas.time_limit import TimeLimit
-from kvstore.util.quoting import escape_text, some_of
+from kvstore.util.quoting import some_of
 
 
 class Overridden(NamedTuple):
@@ -35,8 +31,6 @@ type Overrides = dict[tuple[bytes, Path], Overridden]
 """By written key and property. A key that holds a file has several properties."""
 type Unmasked = dict[tuple[bytes, Path], bytes]
 """The secret key that each written key and property overrides."""
-type Nulls = dict[tuple[bytes, Path], Setting | None]
-"""By layer and property: the null, if it hides a mapping of an earlier layer."""
 
 
 class OverrideCheck:
@@ -77,13 +71,6 @@ class OverrideCheck:
         if not self._may_override(visible):
             return {}
         return await self._search(visible, format_name, partial(self._select_mistyped, visible))
-
-    async def find_nulls(self, layers: Sequence[t.ConfigLayer], format_name: str) -> Nulls:
-        """Return all nulls. Deleting the last key below a stored ``db:`` also makes one."""
-        visible = self._visible(layers)
-        if len(visible) < 2:
-            return {}
-        return await self._search(visible, format_name, partial(_select_nulls, visible))
 
     def _may_override(self, layers: Sequence[t.ConfigLayer]) -> bool:
         later = tuple(layer.prefix for layer in layers[1:])
@@ -170,41 +157,6 @@ class OverrideCheck:
                     unmasked |= {(key, each.path): secret for key in plain if key in self._written}
                 secret = next((key for key in each.keys if key in secrets), secret)
         return unmasked
-
-
-def _select_nulls(
-    layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
-) -> Nulls:
-    nulls: Nulls = {}
-    for setting in settings:
-        # An empty mapping replaces nothing, so the value before it decides.
-        values = [it for it in (setting, *setting.overrides) if not isinstance(it.value, dict)]
-        for each, earlier in pairwise([*values, setting]):
-            limit.tick()
-            if each.value is None:
-                layer = max(it.prefix for it in layers if each.keys[0].startswith(it.prefix))
-                # A later layer may add to the section again, but without its hidden values.
-                has_effect = each is setting or _is_below(setting, each)
-                hides = has_effect and earlier is not setting and _is_below(earlier, each)
-                nulls[layer, each.path] = each if hides else None
-    return nulls
-
-
-def _is_below(setting: Setting, parent: Setting) -> bool:
-    return setting.path[:-1][: len(parent.path)] == parent.path
-
-
-def describe_hiding(before: Nulls, after: Nulls) -> str:
-    """Describe the first new null that hides a mapping, or return an empty string."""
-    null = next((it for place, it in after.items() if it and place not in before), None)
-    if null is None:
-        return ""
-    name, line = escape_text(null.name[:200]), escape_text(null.path[-1][:200])
-    return (
-        f"with this change, {name} is null in {key_text(null.keys[0])}, which hides all values "
-        f"that earlier layers have under {name}. To keep them, remove the line '{line}:' too; "
-        "to hide the whole section, force the change"
-    )
 
 
 def _files_of(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Setting]:

@@ -10,16 +10,9 @@ from typing import Final
 from kvstore import types as t
 from kvstore.changes.unmasked import describe_unmasked, unmasked_findings
 from kvstore.documents.hints import HINT_LENGTH_MAX
-from kvstore.documents.properties import PROPERTY_OF
 from kvstore.documents.required_layers import has_keys
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.checks.overrides import (
-    Nulls,
-    OverrideCheck,
-    Unmasked,
-    describe_hiding,
-    describe_overrides,
-)
+from kvstore.member.rpc.checks.overrides import OverrideCheck, Unmasked, describe_overrides
 from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
 from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.checks.writes import findings_of
@@ -261,22 +254,19 @@ class ReaderCheck:
         return may_learn and self._visibility.lists(b"", changed)
 
     async def _effect(self, reader: t.ConfigReader) -> tuple[str, bool]:
-        """Describe any harm to a reader, and return whether it loses its document or a section."""
+        """Describe any harm to a reader, and return whether it loses its document."""
         may_read = self._visibility.may_read(reader.prefixes)
         try:
             snapshot, after = await self._outcome(tuple(reader.prefixes))
             problem, empty = await self._problem(reader, after, self._policy), _empty_layers(after)
             surprises = [] if problem else await self._merge_warnings(reader, after)
             overrides = await self._overrides.find(after.layers, reader.format)
-            nulls = {} if problem else await self._nulls(reader, after)
-            hides = any(nulls.values())
-            if not (problem or empty or surprises or overrides or hides):
+            if not (problem or empty or surprises or overrides):
                 return "", False
             before = await self._values(snapshot, {}, {})
             known = set(await self._merge_warnings(reader, before) if surprises else ())
             earlier = await self._overrides.find(before.layers, reader.format) if overrides else {}
             was_served = not await self._problem(reader, before)
-            stored_nulls = await self._nulls(reader, before) if hides else {}
         except KvError as error:
             if ErrorKind.STOPPED.matches(error):
                 raise
@@ -296,19 +286,11 @@ class ReaderCheck:
             # Deleting a whole layer is how a service is retired.
             is_retired = any(each not in _empty_layers(before) for each in empty)
             return f"with this change, reading it fails: {reason}", not is_retired
-        if was_served and (hiding := describe_hiding(stored_nulls, nulls)):
-            return hiding, True
         if emptied:
             return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys", False
         new = [each for each in surprises if each not in known]
         effects = _describe_merge(new, may_read=may_read), describe_overrides(earlier, overrides)
         return "; ".join(filter(None, effects)), False
-
-    async def _nulls(self, reader: t.ConfigReader, values: Values) -> Nulls:
-        """Return a reader's nulls. In the flat formats, a null hides no other name."""
-        if self._policy is not None or not _reads_document(reader) or reader.format in PROPERTY_OF:
-            return {}
-        return await self._overrides.find_nulls(values.layers, reader.format)
 
     async def _outcome(self, prefixes: tuple[bytes, ...]) -> tuple[Snapshot, Values]:
         """Return the stored keys of some layers, and their values after the change."""

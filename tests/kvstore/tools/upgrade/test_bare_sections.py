@@ -1,0 +1,50 @@
+"""``upgrade status`` lists the documents in which a bare name stops hiding a section."""
+
+import pytest
+
+from kvstore.health.models import MemberHealth
+from kvstore.tools.upgrade.cluster import Cluster
+from kvstore.tools.upgrade.findings import Step
+from kvstore.tools.upgrade.review import review
+from kvstore.version import PREVIOUS_VERSION
+from tests.rules.changes.site import open_site
+
+MEMBER = MemberHealth(
+    id="1", name="n1", reachable=True, version=PREVIOUS_VERSION, leader="1", state_format=9
+)
+LAYERS = "prefix=base/&prefix=prod/"
+
+
+@pytest.fixture
+def site():
+    with open_site(lambda *_: (0, b"", "")) as site:
+        site.db.apply("base/", {"db": {"host": "a"}, "port": 80})
+        yield site
+
+
+def findings(site):
+    listed = review(Cluster(site.client, [MEMBER]), list(Step))
+    return [each for each in listed if each.kind == "bare-section" and each.result.subject]
+
+
+@pytest.mark.parametrize("whole", ["", "whole"])
+def test_document_that_changes_is_listed_for_its_readers_step(site, whole):
+    site.rest("PUT", f"/v1/config?prefix=prod/&format=yaml&{whole}", "db:\nport:\n")
+    site.rest("GET", f"/v1/config?{LAYERS}&format=json")
+    site.rest("PUT", f"/v1/instances/web?{LAYERS}&session=s&ttl=5m", {"revision": 1})
+    of_members, of_programs = findings(site)
+    assert (of_members.step, of_programs.step) == (Step.MEMBERS, Step.PROGRAMS)
+    assert of_members.id == "bare-section:base/+prod/"
+    assert "'db:' in prod/" in of_members.result.problem
+    assert "port" not in of_members.result.problem
+    assert "web" in of_programs.result.problem
+
+
+@pytest.mark.parametrize(
+    ("text", "format_name"),
+    [("db: null\n", "json"), ("port:\nnew:\n", "json"), ("db:\n", "properties")],
+)
+def test_document_that_stays_the_same_is_not_listed(site, text, format_name):
+    site.rest("PUT", "/v1/config?prefix=prod/&format=yaml", text)
+    site.rest("GET", f"/v1/config?{LAYERS}&format={format_name}")
+    assert findings(site) == []
