@@ -40,7 +40,7 @@ def documents_of_instances(cluster: Cluster) -> Iterator[Result]:
     yield from _changed(cluster, ((each.display_name, each.prefixes) for each in nested))
 
 
-def _changed(cluster: Cluster, readers: Iterable[tuple[str, list[bytes]]]) -> Iterator[Result]:
+def _changed(cluster: Cluster, readers: Iterable[tuple[str, Sequence[bytes]]]) -> Iterator[Result]:
     names: dict[tuple[bytes, ...], list[str]] = {}
     for name, prefixes in readers:
         if len(prefixes) > 1:

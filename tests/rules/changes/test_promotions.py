@@ -7,7 +7,10 @@ import pytest
 
 import kvstore
 from kvstore import types as t
+from kvstore.changes import engine
+from kvstore.changes.client import ClientHost
 from kvstore.client import attributed, prefix_end
+from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
 from kvstore.types.definitions import definition_key
 from tests.rules.changes.site import RejectedError
@@ -260,6 +263,15 @@ def test_shared_default_is_no_substitute_for_a_secret(site):
         site.cli(f"{PROMOTE} --dry-run")
 
 
+@pytest.mark.usefixtures("debugged")
+@pytest.mark.parametrize("add_layers", [define, start])
+def test_engine_in_a_command_finds_the_same_layers(site, add_layers):
+    add_layers(site, "shop", "config/base/", PRODUCTION)
+    host = ClientHost(site.db.transport.invoke, None, has_message=False, is_emergency=False)
+    request = t.ChangeRequest(PRODUCTION.encode(), promote=t.PromoteSource(STAGING.encode()))
+    assert [each.key for each in run(engine.run(host, request)).changes] == [b"config/shop/rps"]
+
+
 def fix(site):
     site.client.policy_set(t.Policy(f"{PRODUCTION}ads".encode(), require_rollout=True))
     with attributed("overload", emergency=True):
@@ -286,6 +298,15 @@ FIXED = Rule(
 @rows(FIXED)
 def test_emergency_fixes(row, site):
     row.check(site)
+
+
+def test_plan_reports_the_added_keys_whose_history_it_does_not_read(site, monkeypatch):
+    monkeypatch.setattr("kvstore.changes.sources.promote.LOOKUPS_MAX", 1)
+    site.db.apply(STAGING, {"a": 1, "b": 2, "c": 3})
+    site.db.put(f"{PRODUCTION}a", "1")
+    site.client.policy_set(t.Policy(PRODUCTION.encode(), require_rollout=True))
+    notes = site.rest("POST", f"/v1/promote/{PRODUCTION}?from={STAGING}&dry_run")["notes"]
+    assert "not checking whether someone deleted 1 more added key" in notes
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
