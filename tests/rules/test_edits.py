@@ -28,6 +28,25 @@ WRITES = st.tuples(st.sampled_from(["base", "patch", "file"]), NAMES, VALUES) | 
     st.sampled_from(["put", "properties"]), NAMES, STRINGS
 )
 SERIALS = itertools.count()
+NULL_TAG = "tag:yaml.org,2002:null"
+
+
+class Null(str):
+    """A null with its spelling, because ``db:`` and ``db: null`` differ in meaning."""
+
+    __slots__ = ()
+
+
+class NullLoader(yaml.SafeLoader):
+    pass
+
+
+class NullDumper(yaml.SafeDumper):
+    pass
+
+
+NullLoader.add_constructor(NULL_TAG, lambda _, node: Null(node.value))
+NullDumper.add_representer(Null, lambda dumper, null: dumper.represent_scalar(NULL_TAG, str(null)))
 
 
 def with_value(document, name, value, position=0):
@@ -76,7 +95,8 @@ class Layers:
 
     def edited_text(self, edit, *options):
         text = self.command("export", "--format=document", *options, self.prefix, "-")
-        return yaml.safe_dump(with_value(yaml.safe_load(text), *edit), sort_keys=False)
+        document = with_value(yaml.load(text, NullLoader), *edit)  # a safe loader
+        return yaml.dump(document, Dumper=NullDumper, sort_keys=False)
 
     def put(self, edit):
         key = self.prefix + edit[0]
@@ -139,6 +159,10 @@ def test_every_caller_has_a_way():
 )
 @example(
     writes=[("base", "z", 1), ("put", "z", "81"), ("put", "password", "x")], edit=("a", "edited", 6)
+)
+@example(
+    writes=[("file", "db/port", None), ("put", "db/port", ""), ("file", "m", None)],
+    edit=("z", "edited", 0),
 )
 @example(
     writes=[("file", "db/port", 1), ("file", "a", 1), ("file", "db/host", 1)],
