@@ -227,7 +227,7 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
 
 
 def bare_paths(text: str, tick: Callable[[], None]) -> set[tuple[str, ...]]:
-    """Return the paths of the names without a value, in a string that ``parse_document`` accepts."""
+    """Return the paths of the names without a value, in a valid document."""
     text = text.removeprefix("\ufeff")
     if _LOOKS_LIKE_JSON.match(text):
         return set()
