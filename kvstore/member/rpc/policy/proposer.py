@@ -6,7 +6,7 @@ serializes its own changes, so that they do not reject each other.
 """
 
 import asyncio
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,9 +25,6 @@ from kvstore.store.auth.authorize import is_unrestricted
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import Kind, WriteMetadata
 from kvstore.store.mvcc.policies import check_policy
-
-_FORMAT_WITH_INHERITED_MASKS: Final = 9
-"""Below it, a cluster can return to 0.13.0, where only a key's nearest policy masks it."""
 
 
 class PolicyProposer:
@@ -52,8 +49,7 @@ class PolicyProposer:
         auth = self._backend.machine.auth
         is_admin = not is_unrestricted(auth, identity)
         if plan.policy is not None:
-            secret = plan.policy.secret or self._copies_mask(prefix)
-            plan = plan._replace(policy=replace(plan.policy, secret=secret, delegated=is_admin))
+            plan = plan._replace(policy=replace(plan.policy, delegated=is_admin))
         copies = history_copies(plan.policy, self._around(prefix))
         if is_admin:
             check_admin_change(store.policies, auth.access(identity.user), prefix, plan.policy)
@@ -119,15 +115,6 @@ class PolicyProposer:
                 raise
         response.header, response.policy_revision = applied.header, applied.policy_revision
         return response
-
-    def _copies_mask(self, prefix: bytes) -> bool:
-        """Return whether a prefix is getting its first policy, which must store its mask."""
-        machine = self._backend.machine
-        return (
-            machine.state_format < _FORMAT_WITH_INHERITED_MASKS
-            and machine.policies.get(prefix) is None
-            and machine.policies.is_secret(prefix)
-        )
 
     def _around(self, prefix: bytes) -> list[t.Policy]:
         """Return the policy of a prefix, the enclosing ones and the nested ones."""

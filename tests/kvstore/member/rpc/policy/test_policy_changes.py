@@ -16,7 +16,6 @@ from tests.kvstore.member.rpc.policy.support import set_policy
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
-from tests.support.upgrades import run_upgraded
 
 APP = b"app/"
 
@@ -236,21 +235,3 @@ def test_audit_log_names_the_action_and_the_lost_rules(action: t.PolicyAction) -
     assert record.arguments == {"rules": ["secret"], "lost_rules": ["secret"]}
     assert not only_reads(request)
     assert only_reads(t.PolicyChangeRequest(action, dry_run=True))
-
-
-def test_new_nested_policy_stores_its_mask_while_a_rollback_is_possible() -> None:
-    async def check(cluster: Cluster) -> None:
-        host = await cluster.wait_leader()
-        await set_policy(host, t.Policy(APP, secret=True))
-        for key in (b"app/db/password", b"app/dbs", b"app/mail/password", b"open/a"):
-            await host.put(key, b"hunter2")
-        nested = await set_policy(host, t.Policy(b"app/db", keep_versions=10))
-        assert host.machine.policies.get(b"app/db") == t.Policy(
-            b"app/db", keep_versions=10, secret=True
-        )
-        assert (nested.warnings, nested.losses) == ([], [])
-        assert (await set_policy(host, t.Policy(b"open/"))).policy == t.Policy(b"open/")
-        await host.call("upgrade", t.UpgradeRequest(finalize=True))
-        assert (await set_policy(host, t.Policy(b"app/mail/"))).policy == t.Policy(b"app/mail/")
-
-    run_upgraded(check, 8)
