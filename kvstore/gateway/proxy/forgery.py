@@ -11,6 +11,7 @@ from kvstore.routes.table.matchers import shown
 from kvstore.routes.table.policy import Policy
 from kvstore.shared.http.origins import OTHER_SITES, foreign_origin, is_read
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.shared.http.upgrades import offered_protocols
 
 _OTHER_SITES: Final = frozenset(site.encode() for site in OTHER_SITES)
 
@@ -23,7 +24,7 @@ def text_headers(head: RequestHead) -> CIMultiDict[str]:
 
 
 def forgery_error(head: RequestHead, policy: Policy) -> GatewayError | None:
-    """Return an error for a write or a WebSocket from another origin that the route does not list.
+    """Return an error for a write or an upgrade from another origin that the route does not list.
 
     As in CORS, ``*`` does not extend to credentials.
     """
@@ -32,7 +33,8 @@ def forgery_error(head: RequestHead, policy: Policy) -> GatewayError | None:
         return None
     headers = text_headers(head)
     text = foreign_origin(headers)
-    if text is None or head.method == b"OPTIONS" or is_read(head.method.decode(), headers):
+    is_safe = head.method == b"OPTIONS" or is_read(head.method.decode(), headers)
+    if text is None or (is_safe and not offered_protocols(head.headers, head.minor)):
         return None
     origin = text.encode("latin-1")
     cors = policy.cors

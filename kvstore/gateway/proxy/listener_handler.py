@@ -23,11 +23,12 @@ class ListenerHandler:
     def on_request(self, exchange: Exchange, request: Request) -> Relay:
         """Redirect or proxy a request."""
         proxy, port = self._proxy, self._options.redirect_port
-        # A request that a trusted proxy received over HTTPS would be redirected forever.
-        if port and not origin_of(exchange.peer, request.head, proxy.trusted_proxies).is_tls:
-            return proxy.reject(
-                exchange, request, https_redirect(request.head, port), self._options.is_public
-            )
+        if port:
+            origin = origin_of(exchange.peer, request.head, proxy.trusted_proxies)
+            # A request that a trusted proxy received over HTTPS would be redirected forever.
+            if not origin.is_tls:
+                redirect = https_redirect(request.head, port, origin.prefix)
+                return proxy.reject(exchange, request, redirect, self._options.is_public)
         return proxy.on_request(exchange, request, self._options.is_public)
 
     def error_response(self, error: HttpError) -> bytes:

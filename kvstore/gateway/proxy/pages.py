@@ -12,6 +12,7 @@ from kvstore.routes.table.policy import Decision
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.origins import is_link, rebindable_host, remote_origin
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.shared.http.upgrades import offered_protocols
 
 
 class PageRejection(NamedTuple):
@@ -33,7 +34,9 @@ def page_rejection(
         f"add a route for it, or one with service: {decision.service}, by_name: true and the "
         "page's origin in cors.origins."
     )
-    site = None if is_link(head.method.decode(), headers) else remote_origin(headers)
+    is_upgrade = offered_protocols(head.headers, head.minor)
+    is_safe = is_link(head.method.decode(), headers) and not is_upgrade
+    site = None if is_safe else remote_origin(headers)
     if site is not None and not (cors and cors.allows(site.encode("latin-1"))):
         detail = f"A page on {shown(site.encode('latin-1'))} may not call this service by name; "
         return PageRejection(GatewayError(403, "Cross-origin request rejected", detail + advice))

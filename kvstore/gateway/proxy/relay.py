@@ -14,25 +14,27 @@ from kvstore.gateway import grpc_status
 from kvstore.gateway.proxy.buffering import BODY_BYTES_MAX, TOO_LARGE, BufferedBody
 from kvstore.gateway.proxy.response_spool import ResponseSpool, is_live
 from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
+from kvstore.gateway.proxy.tunnel import Tunnel
 from kvstore.gateway.proxy.websocket import POLICY_VIOLATION, Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
 from kvstore.routes.errors import GatewayError, date_line
-from kvstore.routes.headers.request_headers import forwarded_trailers, has_connection_login
-from kvstore.routes.headers.response_headers import (
-    MOVED,
+from kvstore.routes.headers.public_urls import (
+    LOCATION,
     SET_COOKIE,
-    HeaderEdits,
-    forwarded_response_head,
-    rewrite_cookie_paths,
-    rewrite_location,
+    PublicUrls,
+    has_full_location,
+    with_proxy_prefix,
 )
+from kvstore.routes.headers.request_headers import forwarded_trailers, has_connection_login
+from kvstore.routes.headers.response_headers import HeaderEdits, forwarded_response_head
 from kvstore.routes.headers.sse import Events, is_event_stream
 from kvstore.routes.table.availability import timeout_error
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused
 from kvstore.shared.http.head_parser import SWITCHING, Request, ResponseHead
+from kvstore.shared.http.upgrades import WEBSOCKET, accepted_protocols
 from kvstore.shared.tracing.propagation import formats_of, lines, passed_through
 
 if TYPE_CHECKING:
@@ -49,8 +51,8 @@ if TYPE_CHECKING:
 
 _BODILESS: Final = frozenset({204, 304})
 STREAM_SECONDS: Final = 1.0
-"""How long WebSockets and event streams continue once draining starts. The same timeout then
-applies to closing them.
+"""How long upgraded connections and event streams continue once draining starts. The same timeout
+then applies to closing them.
 """
 GRPC_SILENCE_SECONDS: Final = 3.0
 """During a drain, a gRPC call that is open in both directions ends after this much silence. Such a
@@ -173,8 +175,8 @@ class Relay:
         self._sent_bytes = 0
         self._received_bytes = 0
         self._body_bytes_max: int | None = None
-        self._stream: Frames | Events | None = None
-        """A long-lived response whose client can be asked to reconnect."""
+        self._stream: Frames | Tunnel | Events | None = None
+        """A long-lived response, which ends when its instance or the gateway drains."""
         self._streamed: ResponseHead | None = None
         """The head of a response that did not arrive whole."""
         self._may_spool = False
@@ -460,7 +462,8 @@ class Relay:
         """Forward an interim response, such as 103 Early Hints."""
         self._interim_responses += 1
         if self._interim_responses <= INTERIM_RESPONSES_MAX:
-            self.client.send_interim(self._without_removed(forwarded_response_head(response, b"")))
+            head = self._with_public_urls(forwarded_response_head(response, b""), response.status)
+            self.client.send_interim(self._without_removed(head))
 
     def _without_removed(self, lines: bytes) -> bytes:
         return lines if self.edits is None else HeaderEdits(self.edits.removed).apply(lines)
@@ -469,29 +472,18 @@ class Relay:
         """Forward the response head and the first chunk of the body."""
         self.last_activity = self._dispatcher.now()
         status = response.status
-        if status == SWITCHING and not self.request.upgrade:
-            if self._server is not None:
-                self._server.abort()
-            self.on_lost("it switched protocols without an upgrade request", response_started=True)
-            return
-        self.status = status
         head = response.forwarded
         if head is None:
             head = response.forwarded = forwarded_response_head(response, self.request.head.method)
-        if status in MOVED:
-            head = self._with_public_location(head)
-        decision = self._decision
-        if decision is not None and (decision.prefix or decision.base) and SET_COOKIE in head:
-            head = rewrite_cookie_paths(head, decision.prefix, decision.base)
+            response.has_urls = SET_COOKIE in head or LOCATION in head
+        if response.has_urls:
+            head = self._with_public_urls(head, status)
         if self.edits is not None:
             head = self.edits.apply(head)
         if status == SWITCHING:
-            upgrade = b"Connection: Upgrade\r\nUpgrade: %b\r\n" % self.request.upgrade
-            self.client.begin_tunnel(head + upgrade)
-            self._stream = Frames()
-            self._attempts.on_stream()
-            self.on_response_body(first, is_last=False)
+            self._switch_protocols(response, head, first)
             return
+        self.status = status
         if self.request.is_grpc:
             self._grpc_code = grpc_status.parse_status(head)
         has_body = self.request.head.method != b"HEAD" and status not in _BODILESS
@@ -525,20 +517,32 @@ class Relay:
             is_stream = self.request.is_grpc or is_event_stream(response.headers)
             self._attempts.release_slot(is_stream=is_stream)
 
-    def _with_public_location(self, head: bytes) -> bytes:
-        decision, state = self._decision, self._attempts.state
-        if decision is None or state is None:
+    def _switch_protocols(self, response: ResponseHead, head: bytes, first: bytes) -> None:
+        """Relay the connection in both directions, if the client asked for the new protocol."""
+        offered = self.request.upgrade
+        protocols = offered and accepted_protocols(offered, response.headers)
+        if not protocols:
+            if self._server is not None:
+                self._server.abort()
+            self.on_lost("it switched to a protocol that was not requested", response_started=True)
+            return
+        self.status = SWITCHING
+        self.client.begin_tunnel(b"%bConnection: Upgrade\r\nUpgrade: %b\r\n" % (head, protocols))
+        self._stream = Frames() if protocols.lower() == WEBSOCKET else Tunnel()
+        self._attempts.on_stream()
+        self.on_response_body(first, is_last=False)
+
+    def _with_public_urls(self, head: bytes, status: int) -> bytes:
+        decision, state, origin = self._decision, self._attempts.state, self.origin
+        if decision is None or state is None or not decision.policy.maps_urls:
             return head
-        client_host = self.request.head.first(b"host") or b""
-        return rewrite_location(
-            head,
-            decision.prefix,
-            client_host,
-            decision.policy.host or client_host,
-            state.instance.address.encode(),
-            base=decision.base,
-            public_host=b"" if self.origin is None else self.origin.host,
-        )
+        request = self.request.head
+        is_moved = decision.target != request.target or (origin is not None and origin.prefix)
+        if not (is_moved or has_full_location(head)):
+            return head
+        table, address = self._dispatcher.table, state.instance.address
+        urls = PublicUrls(table, request, decision, address, origin, self.is_public)
+        return urls.apply(head, status)
 
     def on_response_body(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Forward a chunk of the response body."""
@@ -623,6 +627,8 @@ class Relay:
     @property
     def stream_kind(self) -> str:
         """The kind of long-lived stream, or an empty string."""
+        if isinstance(self._stream, Tunnel):
+            return "tunnel"
         if self._stream is not None:
             return "websocket" if isinstance(self._stream, Frames) else "events"
         return "grpc" if self.status and self.request.is_grpc else ""
@@ -674,7 +680,7 @@ class Relay:
         waited = now - self.last_activity
         return waited > (timeouts.idle if self.status else timeouts.response)
 
-    def _must_drain_stream(self, stream: Frames | Events, now: float) -> bool:
+    def _must_drain_stream(self, stream: Frames | Tunnel | Events, now: float) -> bool:
         """Return whether a stream must end because the instance or the gateway is draining."""
         return now > self._attempts.draining_since + STREAM_SECONDS * (2 if stream.is_ending else 1)
 
@@ -695,7 +701,7 @@ class Relay:
             return
         stream = self._stream
         is_draining = stream is not None and self._must_drain_stream(stream, self._dispatcher.now())
-        if stream is not None and is_draining and not stream.is_ending:
+        if isinstance(stream, Frames | Events) and is_draining and not stream.is_ending:
             # The client's reply is forwarded to the instance, which then closes the connection.
             self.client.write(stream.end())
             return
@@ -756,6 +762,9 @@ class Relay:
                 if self.is_public:
                     request_id = (self.origin and self.origin.request_id) or self.context.trace_id
                     rejection = self._dispatcher.withhold_cause(rejection, request_id.decode())
+            elif self.origin is not None and self.origin.prefix:
+                lines = with_proxy_prefix(rejection.lines, self.origin.prefix)
+                rejection = msgspec.structs.replace(rejection, lines=lines)
             if self.edits is not None:
                 lines = self.edits.apply(rejection.lines)
                 rejection = msgspec.structs.replace(rejection, lines=lines)

@@ -48,7 +48,7 @@ HTTP2: Final = {
 
 _HTTP2_METRIC_NAMES: Final = {"untaken": "send_timeouts"}
 
-STREAM_KINDS: Final = ("websocket", "events", "grpc")
+STREAM_KINDS: Final = ("websocket", "tunnel", "events", "grpc")
 """Always exported, so that a dashboard shows 0 instead of no data."""
 
 type Pair = tuple[str, str]

@@ -90,7 +90,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
         client: The client's address, without the port.
         grpc_status: The gRPC status name, or empty if the request is not gRPC.
         request_id: A trusted proxy's ``X-Request-Id``, or empty.
-        is_stream: Whether the response is a WebSocket or an event stream.
+        is_stream: Whether the response is an upgraded connection or an event stream.
         cause: The details of ``error``, or the text of the gateway's own error response.
     """
 

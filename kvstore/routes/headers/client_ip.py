@@ -6,7 +6,7 @@ none of those are used, even if the client's address is in a trusted network.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final, NamedTuple
@@ -24,6 +24,8 @@ _ENTRY_BYTES_MAX: Final = 100
 _TLS_SCHEMES: Final = (b"https", b"wss")
 _HEADER_NAME: Final = re.compile(rb"[a-z0-9][a-z0-9_.-]*")
 _REQUEST_ID: Final = re.compile(rb"[\x21-\x7e]{1,200}")
+_PREFIX: Final = re.compile(rb"(?:/(?!(?:\.|%2[Ee]){1,2}(?:/|$))[A-Za-z0-9._~%!$&'()*+=:@-]+)+")
+"""A path that cannot change a redirect's host, leave its start, or add an attribute to a cookie."""
 
 
 class Origin(NamedTuple):
@@ -35,6 +37,7 @@ class Origin(NamedTuple):
         port: A trusted proxy's ``X-Forwarded-Port``, or empty.
         request_id: A trusted proxy's ``X-Request-Id``, or empty.
         is_trusted: Whether a trusted proxy sent the request's headers.
+        prefix: The start of the path that trusted proxies removed, without a trailing slash.
     """
 
     address: bytes
@@ -44,6 +47,7 @@ class Origin(NamedTuple):
     port: bytes = b""
     request_id: bytes = b""
     is_trusted: bool = False
+    prefix: bytes = b""
 
 
 def read_networks(strings: Iterable[str]) -> Networks:
@@ -93,10 +97,11 @@ def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
         address, is_trusted = _identify(entry[:_ENTRY_BYTES_MAX], trusted)
         if not is_trusted:
             break
-    scheme = _first_entry(head, b"x-forwarded-proto").lower()
-    host = _first_entry(head, b"x-forwarded-host")
-    port = _first_entry(head, b"x-forwarded-port")
-    request_id = head.first(b"x-request-id") or b""
+    first = dict(reversed(head.headers))
+    scheme = _first_entry(first, b"x-forwarded-proto").lower()
+    host = _first_entry(first, b"x-forwarded-host")
+    port = _first_entry(first, b"x-forwarded-port")
+    request_id = first.get(b"x-request-id", b"")
     return Origin(
         address,
         b", ".join([*chain, peer.address]),
@@ -105,12 +110,20 @@ def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
         port if port.isdigit() else b"",
         request_id if _REQUEST_ID.fullmatch(request_id) else b"",
         is_trusted=True,
+        prefix=_prefix(head) if b"x-forwarded-prefix" in first else b"",
     )
 
 
-def _first_entry(head: RequestHead, name: bytes) -> bytes:
+def _prefix(head: RequestHead) -> bytes:
+    """Join the entries of ``X-Forwarded-Prefix``, one per proxy. Ignore all if one is invalid."""
+    entries = [*value.split(b",") for name, value in head.headers if name == b"x-forwarded-prefix"]
+    prefixes = [prefix for entry in entries if (prefix := entry.strip().rstrip(b"/"))]
+    return b"".join(prefixes) if all(map(_PREFIX.fullmatch, prefixes)) else b""
+
+
+def _first_entry(first: Mapping[bytes, bytes], name: bytes) -> bytes:
     """Return the outermost proxy's entry in a header to which each proxy may append."""
-    return (head.first(name) or b"").partition(b",")[0].strip()
+    return first.get(name, b"").partition(b",")[0].strip()
 
 
 @lru_cache(maxsize=10_000)

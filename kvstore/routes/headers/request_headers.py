@@ -115,6 +115,12 @@ def with_origin(lines: bytes, origin: Origin, trace_id: bytes) -> bytes:
     """Complete the result of ``forwarded_request_headers`` with a request's origin."""
     if origin.host:
         lines = _FORWARDED_HOST.sub(lambda _: origin.host, lines, count=1)
+    if origin.prefix:
+        before, name, after = lines.partition(b"\nX-Forwarded-Prefix: ")
+        if name:
+            lines = before + name + origin.prefix + after
+        else:
+            lines += b"X-Forwarded-Prefix: %b\r\n" % origin.prefix
     if origin.port:
         lines += b"X-Forwarded-Port: %b\r\n" % origin.port
     return b"%bX-Forwarded-Proto: %b\r\nX-Forwarded-For: %b\r\nX-Request-Id: %b\r\n" % (

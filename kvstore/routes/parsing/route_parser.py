@@ -73,7 +73,7 @@ _NOT_SET_BY_ROUTES: Final = frozenset(
 FIELDS: Final = (
     *("host", "path", "methods", "headers", "service", "targets", "sticky", "rewrite"),
     *("encoded_slashes", "timeouts", "retry", "rate_limit", "body_limit", "allow"),
-    *("cors", "response_headers", "buffer", "by_name"),
+    *("cors", "response_headers", "buffer", "by_name", "map_urls"),
 )
 """The top-level fields of a route."""
 
@@ -117,6 +117,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
         None if admits_anyone else _rules(document),
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
         document.boolean("buffer"),
+        maps_urls=document.boolean("map_urls") is not False,
     )
     is_by_name = bool(document.boolean("by_name"))
     if document.has("by_name") and not is_by_name:

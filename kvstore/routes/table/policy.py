@@ -111,6 +111,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
             inherits rules has one that admits every consumer.
         response: The changes to responses, or None.
         buffer: Whether to read the whole request body first, or None if the field is absent.
+        maps_urls: Whether ``Location`` and cookies' paths are mapped to public URLs.
         has_auth_service: Whether a route to the chosen service may ask an auth service. The routing
             table fills in this field and the next, because they depend on other documents.
         passed: The lowercase names of the headers that only an auth service may send to it.
@@ -126,6 +127,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
     rules: Rules | None = None
     response: ResponsePolicy | None = None
     buffer: bool | None = None
+    maps_urls: bool = True
     has_auth_service: bool = False
     passed: frozenset[bytes] = frozenset()
 

@@ -32,13 +32,13 @@ def slash_redirect(path: bytes, query: bytes, service: str, route: str = "") -> 
     return _redirect(302, path + b"/" + query, detail, service, route)
 
 
-def https_redirect(head: RequestHead, port: int) -> GatewayError:
+def https_redirect(head: RequestHead, port: int, proxy_prefix: bytes = b"") -> GatewayError:
     """Return the redirect to the same URL with HTTPS."""
     host = host_of(head)
     if not host:
         return GatewayError(400, "This address requires HTTPS", "Use an https:// URL.")
     authority = host if port == _HTTPS_PORT else b"%b:%d" % (host, port)
-    target = head.target if head.target.startswith(b"/") else b"/"
+    target = proxy_prefix + (head.target if head.target.startswith(b"/") else b"/")
     # After a 301, clients repeat other methods as GET (RFC 9110 §15.4.2).
     status = 301 if head.method in _SAFE_METHODS else 308
     return _redirect(status, b"https://" + authority + target, "Use an https:// URL.")

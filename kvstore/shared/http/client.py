@@ -335,8 +335,10 @@ class ClientConnection(asyncio.Protocol):
             pass_interim(receiver, response)
             data = data[end:]
         if response.status == SWITCHING:
+            if self._is_chunked and not self._is_sent:
+                raise HttpError("it switched protocols in the middle of a chunked request", 502)
             self._body = EndlessBody()
-            self._keeps_alive = False
+            self._keeps_alive = self._is_chunked = False
             receiver.on_response(response, data[end:], is_whole=False)
             return
         self._keeps_alive = response.keeps_alive

@@ -15,6 +15,7 @@ import msgspec
 from kvstore.shared.http.bodies import CHUNKED, UNTIL_CLOSED
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.shared.http.upgrades import WEBSOCKET, offered_protocols
 
 HEAD_BYTES_MAX: Final = 64 * 1024
 HEADERS_MAX: Final = 200
@@ -37,10 +38,6 @@ _REQUEST_LINE: Final = re.compile(
 """A request line as nginx accepts it. httptools knows only some methods, and only ASCII targets."""
 _URL: Final = re.compile(rb"https?://([^/?]*)/?(.*)", re.IGNORECASE)
 _BODILESS: Final = frozenset({204, 304})
-_WEBSOCKET: Final = b"websocket"
-"""The only allowed upgrade. With ``h2c``, a client could bypass all of a proxy's rules. RFC 9110
-§7.8 lets a server ignore the header.
-"""
 
 
 class Request(msgspec.Struct, gc=False):
@@ -51,7 +48,8 @@ class Request(msgspec.Struct, gc=False):
         host: The lowercase host without its port, or empty if there is none.
         length: The body length in bytes, or ``CHUNKED``.
         keeps_alive: Whether the client may reuse the connection.
-        upgrade: ``websocket`` if the client requests that upgrade, otherwise empty.
+        upgrade: The protocols to which the client asks to switch, or empty. Only a proxy accepts
+            others than ``websocket``.
         expects_continue: Whether the client waits for 100 Continue before sending the body.
         is_grpc: Whether it is a gRPC call, which needs HTTP/2 end to end.
         decision: The gateway's cached decision. Identical bytes yield the same ``Request``.
@@ -84,6 +82,7 @@ class ResponseHead(msgspec.Struct, gc=False):
         length: The body length in bytes, ``CHUNKED`` or ``UNTIL_CLOSED``.
         keeps_alive: Whether the connection may carry another request.
         forwarded: The head as the gateway forwards it, once it has been computed.
+        has_urls: Whether ``forwarded`` has a ``Location`` or a cookie.
     """
 
     status: int
@@ -91,6 +90,7 @@ class ResponseHead(msgspec.Struct, gc=False):
     length: int
     keeps_alive: bool
     forwarded: bytes | None = None
+    has_urls: bool = False
 
 
 class HeadCache[T]:
@@ -202,8 +202,9 @@ def read_request(raw: bytes, *, is_proxy: bool = True) -> Request:
             if length or value.lower() != b"chunked" or not minor:
                 raise HttpError("Transfer-Encoding must be chunked, once, and without a length")
             length = CHUNKED
-        elif name == b"upgrade" and value.lower() == _WEBSOCKET:
-            upgrade = _WEBSOCKET
+        elif name == b"upgrade":
+            offered = offered_protocols(parsed.control, minor)
+            upgrade = offered if is_proxy or offered == WEBSOCKET else b""
         elif name == b"expect":
             if is_proxy and value.lower() != b"100-continue":
                 raise HttpError("Expect supports only 100-continue", 417)

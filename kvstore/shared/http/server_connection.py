@@ -504,6 +504,7 @@ class ServerConnection(asyncio.Protocol):
             self._body = EndlessBody()
             ahead, self._ahead = self._ahead, b""
             if ahead:
+                self.resume_body()
                 self._take_body(ahead)
 
     def write(self, data: bytes) -> None:

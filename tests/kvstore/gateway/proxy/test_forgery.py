@@ -16,6 +16,7 @@ from tests.kvstore.routes.table.support import ALLOW
 BASIC = "Authorization: Basic " + b64encode(b"ada:right").decode()
 OTHER = "Origin: https://other.test"
 SOCKET = ("Upgrade: websocket", "Connection: Upgrade")
+TUNNEL = ("Upgrade: tcp", "Connection: Upgrade")
 LISTS = "cors: {origins: ['*', 'https://app.test', 'https://*.preview.test']}"
 
 
@@ -49,6 +50,9 @@ async def send(route: str, method: str, *headers: str) -> tuple[int, bool]:
         ("", "DELETE", (BASIC, "Origin: null"), 403),
         ("", "POST", (BASIC, "Sec-Fetch-Site: same-site"), 403),
         ("", "GET", (BASIC, OTHER, *SOCKET), 403),
+        ("", "GET", (BASIC, OTHER, *TUNNEL), 403),
+        ("", "OPTIONS", (BASIC, OTHER, *TUNNEL), 403),
+        ("", "GET", (BASIC, OTHER, "Upgrade: h2c", "Connection: Upgrade"), 200),
         (LISTS, "POST", (BASIC, OTHER), 403),
         (LISTS, "POST", (BASIC, "Origin: https://app.test"), 200),
         (LISTS, "POST", (BASIC, "Origin: https://a.preview.test"), 200),

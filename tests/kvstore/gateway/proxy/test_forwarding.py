@@ -16,6 +16,7 @@ LENGTH = (b"content-length", b"4")
 ANNOUNCED = (b"trailer", b"x-sum")
 SUM = (b"x-sum", b"1 2")
 HINT = Message(b"103", [(b"link", b"</a.css>; rel=preload")])
+SHOP = "path: /shop/*\nrewrite: {path: /*}"
 
 any_client = pytest.mark.parametrize("client", ["http", "h2c"])
 any_server = pytest.mark.parametrize("server", ["http", "h2c"])
@@ -138,6 +139,73 @@ async def test_redirects_reverse_the_rewrite(
     )
     assert received.values(b"location") == [expected]
     assert forwarded.values(b"x-forwarded-prefix") == ([prefix] if prefix else [])
+
+
+@any_server
+@pytest.mark.parametrize("status", [b"200", b"202", b"300", b"401"])
+async def test_location_is_mapped_with_any_status(server: str, status: bytes):
+    location = (b"location", b"/jobs/7")
+    response = Message(status, [location, EMPTY], interim=[Message(b"104", [location])])
+    _, received = await _exchange("http", server, Message(b"GET /shop/jobs"), response, SHOP)
+    for message in (received, *received.interim):
+        assert message.values(b"location") == [b"/shop/jobs/7"]
+
+
+@pytest.mark.parametrize(
+    ("location", "expected"), [(b"http://in.side/a", b"/a"), (b"/b/../a", b"/b/../a")]
+)
+async def test_only_the_host_is_mapped_if_the_path_is_kept(location: bytes, expected: bytes):
+    response = Message(b"302", [(b"location", location), EMPTY])
+    route = "path: /*\nrewrite: {host: in.side}"
+    _, received = await _exchange("http", "http", Message(b"GET /"), response, route)
+    assert received.values(b"location") == [expected]
+
+
+async def test_route_can_turn_the_mapping_off():
+    fields = [(b"location", b"/new"), (b"set-cookie", b"a=1; Path=/account")]
+    response, route = Message(b"302", [*fields, EMPTY]), f"{SHOP}\nmap_urls: false"
+    forwarded, received = await _exchange("http", "http", Message(b"GET /shop/a"), response, route)
+    assert forwarded.values(b"x-forwarded-prefix") == [b"/shop"]
+    assert [received.values(name) for name, _ in fields] == [[value] for _, value in fields]
+
+
+@pytest.mark.parametrize(
+    ("network", "route", "sent", "prefix"),
+    [
+        ("127.0.0.1", SHOP, [b"/api"], b"/api/shop"),
+        ("127.0.0.1", "path: /*", [b"/api/"], b"/api"),
+        ("127.0.0.1", SHOP, [b"/a, /b", b"/c"], b"/a/b/c/shop"),
+        ("127.0.0.1", SHOP, [b"/"], b"/shop"),
+        ("127.0.0.1", SHOP, [b"//other.test"], b"/shop"),
+        ("127.0.0.1", SHOP, [b"/\\other.test"], b"/shop"),
+        ("127.0.0.1", SHOP, [b"https://other.test"], b"/shop"),
+        ("127.0.0.1", SHOP, [b"/a;Domain=test"], b"/shop"),
+        ("127.0.0.1", SHOP, [b"/a", b"/%2e."], b"/shop"),
+        ("10.0.0.0/8", SHOP, [b"/api"], b"/shop"),
+    ],
+)
+async def test_trusted_prefix_precedes_ours(
+    network: str, route: str, sent: list[bytes], prefix: bytes
+):
+    fields = [(b"location", b"/new"), (b"set-cookie", b"a=1; Path=/new"), EMPTY]
+    instance = await RecordingInstance("http", Message(b"302", fields)).start()
+    async with gateway(instance) as front:
+        _route(front, route)
+        front.proxy.trusted_proxies = read_networks([network])
+        headers = [(b"x-forwarded-prefix", each) for each in sent]
+        received = await call(front, "http", Message(b"GET /shop/old", headers))
+    assert instance.requests[0].values(b"x-forwarded-prefix") == [prefix]
+    assert received.values(b"location") == [prefix + b"/new"]
+    assert received.values(b"set-cookie") == [b"a=1; Path=%b/new" % prefix]
+
+
+async def test_redirect_from_a_bare_prefix_keeps_the_trusted_prefix():
+    async with gateway(await RecordingInstance().start()) as front:
+        _route(front, SHOP)
+        front.proxy.trusted_proxies = read_networks(["127.0.0.1"])
+        headers = [(b"x-forwarded-prefix", b"/api"), (b"accept", b"text/html")]
+        received = await call(front, "http", Message(b"GET /shop", headers))
+    assert received.values(b"location") == [b"/api/shop/"]
 
 
 async def test_forwarding_headers_are_kept_only_from_a_trusted_proxy():

@@ -12,6 +12,7 @@ from tests.kvstore.gateway.support import FakeInstance, Gateway, Reader, Writer,
 LOCAL, REBOUND = "Host: localhost:8080", "Host: news.example:8080"
 OTHER = "Origin: https://news.example"
 BROWSER = "User-Agent: Mozilla/5.0"
+TUNNEL = ("Upgrade: tcp", "Connection: Upgrade")
 CROSS = "Sec-Fetch-Site: cross-site"
 BY_NAME = "by_name: true\n"
 
@@ -41,6 +42,7 @@ async def status(front: Gateway, method: str, *headers: str) -> int:
         ("", "GET", (LOCAL, CROSS), 403),
         ("", "GET", (LOCAL, OTHER, "Upgrade: websocket", "Connection: Upgrade"), 403),
         ("", "GET", (LOCAL, CROSS, "Sec-Fetch-Mode: navigate"), 200),
+        ("", "GET", (LOCAL, CROSS, "Sec-Fetch-Mode: navigate", *TUNNEL), 403),
         ("", "POST", (LOCAL, "Origin: http://localhost:3000"), 200),
         ("", "POST", (REBOUND, "Origin: http://news.example:8080"), 403),
         ("", "GET", (REBOUND, BROWSER), 403),

@@ -35,6 +35,7 @@ CREDENTIALS = {
 }
 STARTS = {
     "websocket": b"GET /socket HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n",
+    "tunnel": b"GET /tunnel HTTP/1.1\r\nUpgrade: tcp\r\nConnection: Upgrade\r\n",
     "events": b"GET /events HTTP/1.1\r\n",
     "posted events": b"POST /events HTTP/1.1\r\nContent-Length: 0\r\n",
     "download": b"GET /file HTTP/1.1\r\n",
@@ -52,6 +53,8 @@ async def stream(head: bytes, reader: Reader, writer: Writer) -> None:
     """Begin a response, and stay silent until the gateway closes the connection."""
     if b"/socket" in head:
         writer.write(b"HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+    elif b"/tunnel" in head:
+        writer.write(b"HTTP/1.1 101 OK\r\nUpgrade: tcp\r\nConnection: Upgrade\r\n\r\n")
     else:
         kind = b"text/event-stream" if b"/events" in head else b"text/plain"
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: %b\r\n\r\n" % kind)
@@ -82,7 +85,7 @@ async def overdue_after_check(front: Gateway) -> list[bool]:
     return [each.is_overdue(front.dispatcher.now()) for each in relays]
 
 
-@pytest.mark.parametrize("kind", ["websocket", "events", "posted events"])
+@pytest.mark.parametrize("kind", ["websocket", "tunnel", "events", "posted events"])
 async def test_deleting_a_consumer_ends_its_stream(kind: str, monkeypatch) -> None:
     instance = await FakeInstance(stream).start()
     async with running_gateways(monkeypatch) as gateways:

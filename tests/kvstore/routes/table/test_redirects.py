@@ -62,3 +62,8 @@ def test_https_redirect_keeps_the_url_and_method(
 
 def test_https_redirect_needs_a_host() -> None:
     assert https_redirect(RequestHead(b"GET", b"/"), 443).status == 400
+
+
+def test_https_redirect_keeps_a_trusted_prefix() -> None:
+    response = https_redirect(RequestHead(b"GET", b"/a", ((b"host", b"x"),)), 443, b"/api")
+    assert response.lines == b"location: https://x/api/a\r\n"
