@@ -20,9 +20,8 @@ from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.gateway.telemetry.waits import Wait
 from kvstore.routes.errors import GatewayError, date_line
 from kvstore.routes.headers.public_urls import (
-    LOCATION,
-    SET_COOKIE,
     PublicUrls,
+    find_urls,
     has_full_location,
     with_proxy_prefix,
 )
@@ -475,7 +474,7 @@ class Relay:
         head = response.forwarded
         if head is None:
             head = response.forwarded = forwarded_response_head(response, self.request.head.method)
-            response.has_urls = SET_COOKIE in head or LOCATION in head
+            response.has_urls = find_urls(head) is not None
         if response.has_urls:
             head = self._with_public_urls(head, status)
         if self.edits is not None:

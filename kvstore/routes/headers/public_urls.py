@@ -25,12 +25,11 @@ from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.head_parser import host_name
 from kvstore.shared.http.request_head import RequestHead
 
-LOCATION: Final = b"\r\nlocation: "
-SET_COOKIE: Final = b"\r\nset-cookie: "
+find_urls: Final = re.compile(rb"\n(?:location|set-cookie): ").search
 has_full_location: Final = re.compile(rb"\nlocation: (?i:https?:)?//").search
 """Finds the only kind of URL that may change if the request's path did not."""
 
-_LOCATION_VALUE: Final = re.compile(rb"(\nlocation: )([^\r]*)")
+_LOCATION_VALUE: Final = re.compile(rb"\nlocation: ([^\r]*)")
 _COOKIE_LINE: Final = re.compile(
     rb"(\nset-cookie: [^\r]*;[ \t]*(?i:path)[ \t]*=[ \t]*)(/[^; \t\r]+)([^\r]*)"
 )
@@ -39,6 +38,8 @@ _URL: Final = re.compile(rb"([A-Za-z][A-Za-z0-9+.-]*:)?(?://([^/?#]*))?([^?#]*)(
 """A URL's scheme, authority and path, and the rest (RFC 3986, appendix B)."""
 _DEFAULT_PORTS: Final = frozendict({b"http:": b":80", b"https:": b":443", b"": b""})
 _KEEPS_METHOD: Final = (307, 308)
+_SEMICOLON: Final = ord(";")
+_DOT: Final = ord(".")
 
 
 class PublicUrls(msgspec.Struct, frozen=True, gc=False):
@@ -59,12 +60,13 @@ class PublicUrls(msgspec.Struct, frozen=True, gc=False):
 
     def apply(self, head: bytes, status: int) -> bytes:
         """Map the URLs in a forwarded response head."""
-        if LOCATION in head:
-            head = _LOCATION_VALUE.sub(lambda line: line[1] + self._url(line[2], status), head)
+        if location := _LOCATION_VALUE.search(head):
+            start, end = location.span(1)
+            head = head[:start] + self._url(location[1], status) + head[end:]
         # The client chooses a prefix that has parameters, and a semicolon would start an attribute.
-        if SET_COOKIE in head and b";" not in self.decision.prefix:
-            head = _COOKIE_LINE.sub(self._cookie_lines, head)
-        return head
+        if _SEMICOLON in self.decision.prefix:
+            return head
+        return _COOKIE_LINE.sub(self._cookie_lines, head)
 
     # --- Paths ------------------------------------------------------------------------------------
 
@@ -88,14 +90,16 @@ class PublicUrls(msgspec.Struct, frozen=True, gc=False):
         """
         ours = b"" if self.decision.base else self.decision.prefix
         for prefix in (self._proxy_prefix + ours, ours):
-            if prefix and _repeats(path, prefix) > _repeats(self._forwarded_path, prefix):
+            is_candidate = prefix and path.startswith(prefix)
+            if is_candidate and _repeats(path, prefix) > _repeats(self._forwarded_path, prefix):
                 return path.removeprefix(prefix)
         return path
 
     def _public_path(self, path: bytes) -> bytes:
         """Return the public path of an instance's own path. One outside the base is not moved."""
-        if _is_under(path, self.decision.base):
-            path = self.decision.prefix + path.removeprefix(self.decision.base)
+        base = self.decision.base
+        if not base or _is_under(path, base):
+            path = self.decision.prefix + path.removeprefix(base)
         # Browsers would read a path that starts with two slashes as another host.
         return b"/" + (self._proxy_prefix + path).lstrip(b"/\\\t")
 
@@ -218,7 +222,7 @@ def _repeats(path: bytes, prefix: bytes) -> int:
 def _resolved(base: bytes, reference: bytes) -> bytes:
     """Resolve a path against an absolute one (RFC 3986 §5.2). ``urljoin`` drops empty segments."""
     path = reference if reference.startswith(b"/") else base[: base.rfind(b"/") + 1] + reference
-    if b"/." not in path:
+    if _DOT not in path:
         return path
     parts = path.split(b"/")[1:]
     segments: list[bytes] = []
