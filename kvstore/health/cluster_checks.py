@@ -46,7 +46,7 @@ UPGRADE_SECONDS: Final = DAY
 """Versions that differ for longer than this indicate an unfinished upgrade."""
 LEADER_CHANGES_MAX: Final = 3
 FUTURE_SECONDS_MAX: Final = 60.0
-OLDEST_VERSIONS: Final = dict.fromkeys(range(2, 10), PREVIOUS_VERSION)
+OLDEST_VERSIONS: Final = dict.fromkeys(range(2, 10), PREVIOUS_VERSION) | {10: "0.15.0"}
 """The oldest release that can run beside this one, at each state format."""
 
 CHECKED: Final = (

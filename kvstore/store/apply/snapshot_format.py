@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 9.
+"""The snapshot stream format, version 10.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 9, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 10, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -55,7 +55,7 @@ selects the rules of the state machine. Every state starts in format 2, and a co
 import enum
 from typing import Final
 
-FORMAT: Final = 9
+FORMAT: Final = 10
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The format of the early builds of 0.1.0, in which every state starts."""

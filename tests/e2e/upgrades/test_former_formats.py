@@ -42,6 +42,7 @@ FORMATS = {
     "0.8.0": 8,
     "0.13.0": 8,
     "0.14.0": 9,
+    "0.15.0": 10,
 }
 """Each archive's release, and its state format."""
 ONE_MEMBER = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("one_member/*.xz"))

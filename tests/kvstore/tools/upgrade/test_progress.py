@@ -114,8 +114,9 @@ def test_finished_rollback_is_not_mistaken_for_an_upgrade():
     [
         (7, 7, ["every host", "gateways"]),
         (8, 8, ["every host", "gateways"]),
-        (9, 9, ["gateways"]),
-        (8, 9, ["every host", "gateways"]),
+        (9, 9, ["every host", "gateways"]),
+        (10, 10, ["gateways"]),
+        (9, 10, ["every host", "gateways"]),
     ],
 )
 def test_only_a_new_state_format_requires_upgrading_backups(current, newest, programs):

@@ -8,7 +8,6 @@ import pytest
 
 from kvstore.client import Client, Store
 from kvstore.errors import ErrorKind
-from kvstore.health.cluster_checks import OLDEST_VERSIONS
 from kvstore.health.models import MemberHealth
 from kvstore.testing import MemoryServer
 from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
@@ -42,7 +41,6 @@ def stored_items(cluster: Cluster) -> Iterator[Result]:
 def checks(db: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     """Give each step one check, named after it, that finds one item."""
     db.put("items/a", "")
-    monkeypatch.setitem(OLDEST_VERSIONS, NEW_FORMAT, KVSTORE_VERSION)
     for step in Step:
         monkeypatch.setitem(CHECKS, step, {f"{step}-item": stored_items})
 
