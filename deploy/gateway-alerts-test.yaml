@@ -142,3 +142,25 @@ tests:
     eval_time: 40m
     exp_samples:
     - {labels: '{instance="empty"}', value: 1}
+
+- name: A degraded service alerts with its last change through a restart, but a brief failure does not
+  interval: 15s
+  input_series:
+  - {series: 'kvstore_gateway_failing_service_revision{instance="a", service="cart"}', values: 1234567x20 stale _x3 1234567x15}
+  - {series: 'kvstore_gateway_failing_service_revision{instance="a", service="mail"}', values: _x14 7x2 stale}
+  promql_expr_test:
+  - expr: count by (alertname, service) (ALERTS{alertstate="firing"})
+    eval_time: 7m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayServiceDegraded", service="cart"}', value: 1}
+  alert_rule_test:
+  - eval_time: 6m
+    alertname: KvstoreGatewayServiceDegraded
+    exp_alerts:
+    - exp_labels: {severity: warning, service: cart}
+      exp_annotations:
+        summary: Instances of cart fail their requests. Its last change is revision 1234567.
+        description: >-
+          `kvstore gateway status cart` shows the errors of each instance, and the time,
+          author and key of that change. If the change caused the errors, revert it.
+        runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicedegraded

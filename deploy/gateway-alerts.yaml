@@ -101,6 +101,20 @@ groups:
         the route.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicefails
 
+  # The members' verdict, which `kvstore doctor` and the console show too. The range bridges a restart.
+  - alert: KvstoreGatewayServiceDegraded
+    expr: max without (instance, pod) (last_over_time(kvstore_gateway_failing_service_revision[2m]))
+    for: 3m
+    labels: {severity: warning}
+    annotations:
+      summary: >-
+        Instances of {{ $labels.service }} fail their requests. Its last change is
+        {{ if gt $value 0.0 }}revision {{ $value | printf "%.0f" }}{{ else }}unknown{{ end }}.
+      description: >-
+        `kvstore gateway status {{ $labels.service }}` shows the errors of each instance, and the time,
+        author and key of that change. If the change caused the errors, revert it.
+      runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicedegraded
+
   - alert: KvstoreGatewayInstancesUnstable
     expr: sum without (instance, pod) (increase(kvstore_gateway_ejections_total[15m])) > 5
     for: 5m

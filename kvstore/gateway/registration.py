@@ -2,8 +2,8 @@
 
 Draining instances and ``--wait`` commands wait on these records, so a record is updated soon after
 a relevant change. Every write uses space until compaction, so traffic alone changes the rates
-(``telemetry/request_rates.py``) and the faults at most once a minute. Only during a rollout do
-the counts of its services change every second (``telemetry/instance_traffic.py``).
+and latencies (``telemetry/request_rates.py``) and the faults at most once a minute. Only during a
+rollout do the counts of its services change every second (``telemetry/instance_traffic.py``).
 """
 
 import asyncio

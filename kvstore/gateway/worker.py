@@ -6,11 +6,10 @@ import os
 import random
 import socket
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Collection, Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
-from itertools import islice
 from mmap import mmap
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -37,7 +36,9 @@ from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.gateway.telemetry.access_log import AccessLog
+from kvstore.gateway.telemetry.failing_services import FailingServices
 from kvstore.gateway.telemetry.metrics import HTTP2, STREAM_KINDS, Counts
+from kvstore.gateway.telemetry.owner_shares import keys_in_turns, shared_entries, shared_keys
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
@@ -62,6 +63,7 @@ from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
+from kvstore.types.omitted_keys import OmittedKeys, key_digest
 from kvstore.types.prefixes import (
     CONSUMERS_TEXT,
     ISSUERS_TEXT,
@@ -82,6 +84,9 @@ REPORTED_MAX: Final = 50
 """The limit on faults and fallbacks in a worker's status record."""
 REPORTED_INSTANCES_MAX: Final = 500
 """The limit on ejected instances, and on starting ones, in that record."""
+REPORTED_FAULT_BYTES: Final = 512
+OMITTED_MAX: Final = 8000
+"""The limit on the digests that continue each of its lists."""
 FIRST_CHECKS_SECONDS: Final = 3.0
 """How long requests wait for the first health checks. Readiness waits for all of them."""
 FIRST_CHECKS_POLL_SECONDS: Final = 0.02
@@ -227,7 +232,8 @@ class Worker:
             self._route_to,
             self._registration.changed.set,
         )
-        self._rates = Rates()
+        self._rates = Rates(self._dispatcher.traffic.take_window)
+        self._failing_services = FailingServices(lambda: self._dispatcher.errors.published)
         self._address = ""
         self._tls: IncomingTls | None = None
         self._settings = settings
@@ -247,32 +253,46 @@ class Worker:
     def _describe(self) -> Gateway:
         now = self._dispatcher.now()
         balancer, traffic = self._dispatcher.balancer, self._dispatcher.traffic
-        in_flight = balancer.requests_left().items()
-        ejected, starting = balancer.ejected_keys(now), balancer.unchecked()
+        in_flight = {
+            key.decode(errors="replace"): count
+            for key, count in sorted(balancer.requests_left().items())
+        }
+        ejected = balancer.ejected_keys(now)
+        unchecked = {f"{SERVICES_TEXT}{each.service}/{each.name}" for each in balancer.unchecked()}
+        failing = {f"{SERVICES_TEXT}{each[0]}/{each[1]}" for each in balancer.health.unhealthy}
+        requests = shared_entries(in_flight, REPORTED_INSTANCES_MAX)
+        aside = shared_keys(ejected, REPORTED_INSTANCES_MAX)
+        starting = shared_keys(unchecked, REPORTED_INSTANCES_MAX)
+        unhealthy = shared_keys(failing, REPORTED_INSTANCES_MAX)
+        omitted = _omitted_keys(
+            failing.difference(unhealthy),
+            unchecked.difference(starting),
+            in_flight.keys() - requests,
+        )
+        is_truncated = len(aside) < len(ejected) or bool(omitted.unhealthy or omitted.starting)
+        rates = self._rates.measure(self._records.counts.by_success, now)
         return Gateway(
             address=self._address,
             revisions={each.prefix: each.revision for each in self._caches},
-            requests={key.decode(errors="replace"): count for key, count in sorted(in_flight)},
-            aside=ejected[:REPORTED_INSTANCES_MAX],
-            starting=sorted(
-                f"{SERVICES_TEXT}{each.service}/{each.name}"
-                for each in starting[:REPORTED_INSTANCES_MAX]
-            ),
-            is_truncated=max(len(ejected), len(starting)) > REPORTED_INSTANCES_MAX,
-            faults=dict(islice(balancer.faults().items(), REPORTED_MAX)),
+            requests=requests,
+            aside=aside,
+            starting=starting,
+            is_truncated=is_truncated,
+            omitted=omitted if is_truncated or omitted.requests else None,
+            faults=shared_entries(balancer.faults(), REPORTED_MAX, REPORTED_FAULT_BYTES),
             stale=self._why_stale(),
-            fallbacks=sorted(key.decode() for key in self._documents.fallbacks)[:REPORTED_MAX],
+            fallbacks=shared_keys(map(bytes.decode, self._documents.fallbacks), REPORTED_MAX),
             dns_ttl=self._settings.dns.ttl if self._settings.dns else 0,
-            rates=self._rates.measure(self._records.counts.by_success, now),
-            unhealthy=sorted(
-                f"{SERVICES_TEXT}{service}/{name}" for service, name, _ in balancer.health.unhealthy
-            )[:REPORTED_INSTANCES_MAX],
+            rates=rates,
+            recent=self._rates.recent,
+            omits_recent=self._rates.omits_recent,
+            unhealthy=unhealthy,
             errors=self._dispatcher.errors.measure(now),
             traffic=traffic.published,
             last_traffic=traffic.last,
             sticky=traffic.sticky,
             counts_traffic=traffic.is_supported,
-            kept=sorted(key.decode() for key in self._expired.kept)[:REPORTED_INSTANCES_MAX],
+            kept=shared_keys(map(bytes.decode, self._expired.kept), REPORTED_INSTANCES_MAX),
             expired=self._expired.passing(),
             version=KVSTORE_VERSION,
         )
@@ -336,6 +356,7 @@ class Worker:
         tasks.append(asyncio.create_task(confirm(self._db, self._all_caches)))
         traffic, changed = self._dispatcher.traffic, self._registration.changed
         tasks.append(asyncio.create_task(traffic.follow(self._db.transport, changed.set)))
+        tasks.append(asyncio.create_task(self._failing_services.follow(self._db.transport)))
         with suppress(TimeoutError):
             async with asyncio.timeout(START_SECONDS):
                 for each in self._all_caches:
@@ -388,6 +409,7 @@ class Worker:
         expiries = self._tls.expiries() if self._tls else {}
         counts.certificates = {path: round(end - wall_clock()) for path, end in expiries.items()}
         counts.invalid_documents = self._documents.count_invalid()
+        counts.failing_services = self._failing_services.last_changes()
         counts.issuers_failing = list(self._registry.keys.failures)
         counts.open_streams = dict.fromkeys(STREAM_KINDS, 0) | dispatcher.open_streams()
         counts.connections_open = self._connection_limit.open
@@ -511,6 +533,16 @@ class Worker:
         server.http2.counters = self._server.http2.counters
         self._servers.append(server)
         return server
+
+
+def _omitted_keys(
+    unhealthy: Collection[str], starting: Collection[str], requests: Collection[str]
+) -> OmittedKeys:
+    def digests(keys: Collection[str]) -> frozenset[str]:
+        return frozenset(map(key_digest, keys_in_turns(sorted(keys), OMITTED_MAX)))
+
+    is_truncated = max(len(unhealthy), len(starting)) > OMITTED_MAX
+    return OmittedKeys(digests(unhealthy), digests(starting), digests(requests), is_truncated)
 
 
 async def _drain(server: Server) -> None:

@@ -145,11 +145,18 @@ class ServiceHealthRequest(Record):
 
 
 class ServiceHealth(Record):
-    """Whether a service is ``healthy``, ``unchecked``, ``degraded`` or ``down``, and why."""
+    """Whether a service is ``healthy``, ``unchecked``, ``degraded`` or ``down``, and why.
+
+    Attributes:
+        fails_requests: Whether gateways report that an instance clearly fails its requests.
+        last_change: If so, the revision of the service's last change, or 0 if it is unknown.
+    """
 
     service: str = ""
     health: str = ""
     reason: str = ""
+    fails_requests: bool = False
+    last_change: Int64 = 0
 
 
 class ServiceHealthResponse(Record):

@@ -25,6 +25,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore.types.base import KeyValue
+from kvstore.types.omitted_keys import OmittedKeys, key_digest
 from kvstore.types.prefixes import GATEWAYS, SERVICES_TEXT
 from kvstore.types.reports import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_PASSING, HEALTH_STARTING
 from kvstore.types.service_health import (
@@ -50,16 +51,32 @@ class CheckResults(msgspec.Struct, frozen=True):
     expired: dict[str, str] | None = None
     stale: str = ""
     is_truncated: bool = False
+    omitted: OmittedKeys | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the process identifies all instances that fail or await their first check."""
+        return not (self.omitted or self).is_truncated
 
     @property
     def applied(self) -> int:
         """The revision up to which the process knows the instances."""
         return self.revisions.get(SERVICES_TEXT, 0)
 
+    def fails(self, key: str) -> bool:
+        """Return whether an instance, given by its key or that key's digest, fails its check."""
+        omitted = self.omitted
+        return key in self.unhealthy or (omitted is not None and _digest(key) in omitted.unhealthy)
+
     def passes(self, key: str, created: int) -> bool:
         """Return whether the process has checked an instance successfully."""
-        is_listed = key in self.unhealthy or key in self.starting
-        return created <= self.applied and not is_listed and not self.is_truncated
+        omitted = self.omitted
+        starts = key in self.starting or (omitted is not None and _digest(key) in omitted.starting)
+        return created <= self.applied and self.is_complete and not (starts or self.fails(key))
+
+
+def _digest(key: str) -> str:
+    return key_digest(key) if key.startswith(SERVICES_TEXT) else key
 
 
 _decode: Final = msgspec.json.Decoder(CheckResults).decode
@@ -86,6 +103,8 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
         own_passing: The key and lease of each registration that passes its own check.
         own_failing: The same for those that fail it.
         kept: The kept instances, in key order.
+        digests: The members of ``failing``, ``starting`` and ``tied`` that are digests of keys,
+            because no gateway had room for the keys themselves.
     """
 
     failing: frozenset[bytes] = frozenset()
@@ -97,6 +116,7 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
     own_passing: frozenset[tuple[bytes, int]] = frozenset()
     own_failing: frozenset[tuple[bytes, int]] = frozenset()
     kept: tuple[KeyValue, ...] = ()
+    digests: frozenset[bytes] = frozenset()
 
     def status_of(self, item: KeyValue) -> str:
         """Return the status of a key under ``services/``, or of one of ``kept``."""
@@ -106,26 +126,33 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
             return status
         if not item.create_revision:
             return KEPT
-        if key in self.failing:
+        name = self._name_of(key) if self.digests else key
+        if name in self.failing:
             return FAILING
-        is_new = key in self.starting or (self.is_complete and item.create_revision > self.revision)
-        if self.is_complete and not is_new and key not in self.tied:
+        is_new = name in self.starting or (
+            self.is_complete and item.create_revision > self.revision
+        )
+        if self.is_complete and not is_new and name not in self.tied:
             return PASSING
         if (key, item.lease) in self.own_failing:
             return FAILING
         if is_new:
             return STARTING
-        if key in self.tied or (key, item.lease) in self.own_passing:
+        if name in self.tied or (key, item.lease) in self.own_passing:
             return PASSING
         return FAILING if key in self.last_failing else UNCHECKED
+
+    def _name_of(self, key: bytes) -> bytes:
+        digest = key_digest(key.decode(errors="replace")).encode()
+        return digest if digest in self.digests else key
 
     def within(self, prefix: bytes, newest: int) -> Verdicts:
         """Return the part about the keys under a prefix that were created up to a revision.
 
-        It stays equal while only other services change.
+        It stays equal while only other services change, unless there are digests.
         """
         revision = min(self.revision, newest)
-        if not (self.failing or self.starting or self.tied):
+        if self.digests or not (self.failing or self.starting or self.tied):
             return replace(self, revision=revision)
         return replace(
             self,
@@ -152,19 +179,29 @@ def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], 
     if not groups:
         return Verdicts(last_failing=failed_by_most(list(processes.values())))
     failing, starting, tied = set[bytes](), set[bytes](), set[bytes]()
-    for name in {*(each.unhealthy | each.starting) for group in groups for each in group}:
+    names = {*(each.unhealthy | each.starting) for group in groups for each in group}
+    omitted = [each.omitted for group in groups for each in group if each.omitted]
+    digests = {*(each.unhealthy | each.starting) for each in omitted}
+    if digests:
+        digests.difference_update(map(key_digest, names))
+    for name in names | digests:
         key = name.encode()
-        revision = created(key)
-        fails = sum(any(name in each.unhealthy for each in group) for group in groups)
+        revision = 0 if name in digests else created(key)
+        fails = sum(any(each.fails(name) for each in group) for group in groups)
         passes = sum(all(each.passes(name, revision) for each in group) for group in groups)
         if fails > passes:
             failing.add(key)
         elif fails == passes:
             (tied if fails else starting).add(key)
-    complete = [group for group in groups if not any(each.is_truncated for each in group)]
+    complete = [group for group in groups if all(each.is_complete for each in group)]
     applied = max((min(each.applied for each in group) for group in complete), default=0)
     return Verdicts(
-        frozenset(failing), frozenset(starting), applied, bool(complete), frozenset(tied)
+        frozenset(failing),
+        frozenset(starting),
+        applied,
+        bool(complete),
+        frozenset(tied),
+        digests=frozenset(map(str.encode, digests)),
     )
 
 
@@ -176,7 +213,7 @@ def ejections(processes: Mapping[bytes, CheckResults]) -> frozenset[bytes]:
     """
     groups, ejected = _by_gateway(processes), set[bytes]()
     for name in {*each.aside for group in groups for each in group}:
-        voters = [group for group in groups if not any(name in each.unhealthy for each in group)]
+        voters = [group for group in groups if not any(each.fails(name) for each in group)]
         votes = sum(any(name in each.aside for each in group) for group in voters)
         if 2 * len(voters) < len(groups) or 2 * votes >= len(voters):
             ejected.add(name.encode())
@@ -206,5 +243,5 @@ def failed_by_most(processes: Sequence[CheckResults]) -> frozenset[bytes]:
     return frozenset(
         name.encode()
         for name in {*each.unhealthy for each in processes}
-        if 2 * sum(name in each.unhealthy for each in processes) > len(processes)
+        if 2 * sum(each.fails(name) for each in processes) > len(processes)
     )

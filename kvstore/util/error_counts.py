@@ -42,6 +42,10 @@ class ErrorCount(NamedTuple):
         return self.requests >= REQUESTS_MIN and self.exceeds(other, MARGIN, EVIDENCE_MIN)
 
 
+HEALTHY_COUNT: Final = ErrorCount(1000, 10)
+"""An instance is clearly failing if its count is clearly above this one."""
+
+
 def total(counts: Iterable[ErrorCount]) -> ErrorCount:
     """Add counts."""
     requests = failures = 0

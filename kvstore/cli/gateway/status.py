@@ -1,7 +1,7 @@
 """``kvstore gateway status``: show services, instances and gateways."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -41,6 +41,7 @@ from kvstore.tools.common.retry import print_status
 from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 from kvstore.types.load_options import ignored_options
 from kvstore.types.prefixes import GATEWAYS_TEXT, ISSUERS_TEXT, ROUTES_TEXT, SERVICES, SERVICES_TEXT
+from kvstore.types.recent_traffic import TrafficReport, recent_traffic
 from kvstore.util.quoting import escape_text, some_of
 
 LATE_SECONDS: Final = 2.0
@@ -59,6 +60,7 @@ class Status(msgspec.Struct, frozen=True):
         stale: Why the state, read from a single member, may be outdated; empty if it is current.
         warnings: Warnings about issuers without effect.
         health: The members' verdict on each service, or None if it is unknown.
+        traffic: The recent requests of each service that had any, and then of its instances.
     """
 
     revision: int
@@ -70,6 +72,7 @@ class Status(msgspec.Struct, frozen=True):
     stale: str = ""
     warnings: list[str] = []
     health: list[Verdict] | None = None
+    traffic: list[dict[str, Any]] = []
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -81,6 +84,9 @@ def status(client: Client, service: str | None) -> int:
     With SERVICE, show only that service. A gateway is behind if it has not applied the latest
     change. Invalid documents are listed with their error and the version that is in effect instead.
     Routes that inherit another route's allow are listed too.
+
+    Services and instances that had requests in the gateways' last minute are listed with their
+    rate, their share of errors, and the median and 95th percentile of their latency.
 
     A gateway that loses the store keeps serving, but leaves the list within 5 seconds. A listed one
     is stale if it can write its status but cannot follow changes. While the store has no leader,
@@ -103,7 +109,8 @@ def status(client: Client, service: str | None) -> int:
             write_service_table(list(report.services[0]), report.services, report.health)
         else:
             report_health(report.health)
-        for rows in (report.instances, report.gateways, report.wrong_documents):
+        traffic = list(map(_traffic_cells, report.traffic))
+        for rows in (report.instances, traffic, report.gateways, report.wrong_documents):
             if rows:
                 write_table(list(rows[0]), [row.values() for row in rows])
         if report.inherited:
@@ -216,7 +223,41 @@ def _status(
     void = void_grants({item.key_bytes: item.value for item in stored[ISSUERS_TEXT]})
     warnings = [f"{name_of(ISSUERS_TEXT + name)}: {reason}" for name, reason in void.items()]
     inherited = _inherited(table, service)
-    return Status(revision, services, instances, rows, invalid, inherited, warnings=warnings)
+    traffic = list(_traffic(instances, running, service))
+    return Status(
+        revision, services, instances, rows, invalid, inherited, warnings=warnings, traffic=traffic
+    )
+
+
+def _traffic(
+    instances: Sequence[Mapping[str, Any]], running: Sequence[Gateway], only: str | None
+) -> Iterator[dict[str, Any]]:
+    processes = [
+        TrafficReport(each.rates, recent=each.recent, omits_recent=each.omits_recent)
+        for each in running
+    ]
+    names = {(row["service"], name) for row in instances for name in ("", row["instance"])}
+    # A service without instances still gets requests, which all fail.
+    names |= {(name, "") for each in running for name in each.rates if only in (None, name)}
+    for service, instance in sorted(names):
+        if service and (traffic := recent_traffic(processes, service, instance)):
+            yield {"service": service, "instance": instance, **msgspec.structs.asdict(traffic)}
+
+
+def _traffic_cells(row: Mapping[str, Any]) -> dict[str, Any]:
+    def latency(milliseconds: float | None) -> str:
+        if milliseconds is None:
+            return "-"
+        return f"{milliseconds:.{1 if milliseconds < 10 else 0}f} ms"
+
+    return {
+        "service": row["service"],
+        "instance": row["instance"] or "(all)",
+        "requests/s": f"{row['requests_per_second']:g}{' (partial)' if row['is_partial'] else ''}",
+        "errors": f"{row['error_share']:.1%}",
+        "median": latency(row["median_ms"]),
+        "p95": latency(row["p95_ms"]),
+    }
 
 
 def _inherited(table: RoutingTable, service: str | None) -> list[dict[str, Any]]:
@@ -253,8 +294,8 @@ def _instance(
             service, instance = "", name
         state = f"unreadable: {entry.reason}"
         return {"service": service, "instance": instance, "address": "", "state": state}
-    in_flight = sum(gateway.requests.get(name, 0) for gateway in running)
-    ejecting = [each for each in running if name in each.aside]
+    in_flight = sum(gateway.requests_to(name) for gateway in running)
+    ejecting = [each for each in running if each.avoids(name)]
     ejections = f"ejected by {len(ejecting)} of {len(running)} processes"
     faults = [gateway.faults[name] for gateway in running if name in gateway.faults]
     state = "up"

@@ -10,7 +10,9 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.watch.wait import wait_event
 from kvstore.types import KeyValue, Traffic, WatchCreateRequest
 from kvstore.types.health_rule import CheckResults, combine, ejections, state_of
+from kvstore.types.omitted_keys import OmittedKeys, key_digest, requests_in_flight
 from kvstore.types.prefixes import GATEWAYS, GATEWAYS_TEXT
+from kvstore.types.recent_traffic import TrafficWindow
 from kvstore.types.service_health import UNCHECKED
 
 
@@ -29,7 +31,10 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         fallbacks: The keys of invalid documents whose last valid version is still in use.
         dns_ttl: How many seconds resolvers may cache its DNS records, or 0 if it serves none.
         starting: The keys of instances that await their first health check.
-        is_truncated: Whether ``aside`` or ``starting`` is incomplete because it was too long.
+        is_truncated: Whether ``aside``, ``unhealthy`` or ``starting`` is cut off.
+        omitted: The rest of the lists, if one is cut off. Gateways of 0.14.0 lack it.
+        recent: The last window's traffic, by service and by instance key. None for 0.14.0.
+        omits_recent: Whether a limit cut off some of that.
         unhealthy: The keys in ``aside`` of the instances that fail their health checks.
         errors: For services with a clearly failing instance, each instance's requests and failures,
             and the same from before that, by key.
@@ -66,6 +71,9 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     counts_traffic: bool = False
     last_traffic: dict[str, list[tuple[int, int]]] | None = None
     version: str = ""
+    omitted: OmittedKeys | None = None
+    recent: dict[str, TrafficWindow] | None = None
+    omits_recent: bool = False
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:
@@ -90,7 +98,16 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def has_drained(self, instance: str, revision: int) -> bool:
         """Return whether the instance marked as draining at ``revision`` has no requests left."""
-        return self.has_applied(instance, revision) and not self.requests.get(instance)
+        return self.has_applied(instance, revision) and not self.requests_to(instance)
+
+    def avoids(self, instance: str) -> bool:
+        """Return whether this process has ejected an instance."""
+        is_omitted = self.omitted is not None and key_digest(instance) in self.omitted.unhealthy
+        return is_omitted or instance in self.aside
+
+    def requests_to(self, instance: str) -> int:
+        """Count the in-flight requests to a draining instance."""
+        return requests_in_flight(instance, self.requests, self.omitted)
 
     def __str__(self) -> str:
         return f"{self.name} ({self.address})" if self.address else self.name

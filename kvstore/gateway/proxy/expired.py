@@ -41,6 +41,7 @@ from kvstore import types as t
 from kvstore.client import KvError
 from kvstore.client.discovery.drain import last_version
 from kvstore.client.discovery.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
+from kvstore.gateway.telemetry.owner_shares import shared_entries
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import (
     InstanceId,
@@ -69,6 +70,7 @@ ASK_SECONDS: Final = 1.0
 ROUTE_SECONDS: Final = 0.1
 """The interval at which changes in health start or end the use of candidates."""
 PUBLISHED_BYTES_MAX: Final = 256 * 1024
+_ENTRY_BYTES: Final = 64
 
 type Entries = dict[bytes, ServiceInstance | InvalidInstance | None]
 """Changes to the routing table, by key. None removes an instance."""
@@ -176,13 +178,12 @@ class ExpiredInstances:
 
     def passing(self) -> dict[str, str]:
         """Return the values of the candidates that pass their checks, by key, for other readers."""
-        values, size_bytes = {}, 0
-        for key, each in self._candidates.items():
-            if each.instance.health and self._is(each, KeptState.PASSING):
-                size_bytes += len(key) + len(each.item.value)
-                if size_bytes <= PUBLISHED_BYTES_MAX:
-                    values[key.decode()] = decode_stored(each.item.value, "the value")
-        return values
+        values = {
+            key.decode(): decode_stored(each.item.value, "the value")
+            for key, each in self._candidates.items()
+            if each.instance.health and self._is(each, KeptState.PASSING)
+        }
+        return shared_entries(values, PUBLISHED_BYTES_MAX // _ENTRY_BYTES, _ENTRY_BYTES)
 
     def follows_outage(self, key: bytes) -> bool:
         """Return whether a key was deleted during an outage, and its instance may still run."""

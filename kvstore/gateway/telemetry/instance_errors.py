@@ -1,7 +1,7 @@
 """The instances that are clearly failing, whether or not a rollout is in progress.
 
-Listings show these counts, and rollouts avoid such instances as their first canaries. Rollouts
-judge by the counts of ``instance_traffic.py``.
+Members call their services degraded, listings show these counts, and rollouts avoid such instances
+as their first canaries. Rollouts judge by the counts of ``instance_traffic.py``.
 
 A service is published only while one of its instances is clearly failing. Its counts then cover
 the time since an instance's share of failures last shifted, so they all describe the same period.
@@ -15,8 +15,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from kvstore.gateway.telemetry.owner_shares import shared_entries
 from kvstore.types.prefixes import SERVICES_TEXT
-from kvstore.util.error_counts import MARGIN, ErrorCount, total
+from kvstore.util.error_counts import HEALTHY_COUNT, MARGIN, ErrorCount, total
 
 INTERVAL_SECONDS: Final = 0.9
 IDLE_SECONDS: Final = 300.0
@@ -24,7 +25,6 @@ IDLE_SECONDS: Final = 300.0
 UNDECIDED_REQUESTS_MAX: Final = 1000
 """An unusual share that is still not a clear shift after this many requests counts as usual."""
 PUBLISHED_MAX: Final = 500
-_HEALTHY: Final = ErrorCount(1000, 10)
 _NONE: Final = ErrorCount()
 
 type Published = dict[str, tuple[int, int, int, int]]
@@ -53,12 +53,12 @@ class _Instance:
 
     @property
     def is_failing(self) -> bool:
-        return self.is_resting or self.settled.is_clearly_above(_HEALTHY)
+        return self.is_resting or self.settled.is_clearly_above(HEALTHY_COUNT)
 
     @property
     def has_risen(self) -> bool:
         # After a restart, there are too few settled requests to compare with.
-        return self.recent.is_clearly_above(self.settled if self.is_failing else _HEALTHY)
+        return self.recent.is_clearly_above(self.settled if self.is_failing else HEALTHY_COUNT)
 
     def settle(self, count: ErrorCount) -> None:
         self.settled, self.requests, self.failures = count, 0, 0
@@ -81,7 +81,8 @@ class InstanceErrors:
         self._active: dict[str, None] = {}
         """The services that have changed since the last measurement."""
         self._failing: dict[str, Published] = {}
-        self._published: Published = {}
+        self.published: Published = {}
+        """The result of the last measurement."""
         self._now = self._swept_at = 0.0
 
     def count(self, service: str, name: str, failures: int, requests: int = 1) -> None:
@@ -103,7 +104,7 @@ class InstanceErrors:
     def measure(self, now: float) -> Published:
         """Return the counts of the services that have a failing instance."""
         if now < self._now + INTERVAL_SECONDS:
-            return self._published
+            return self.published
         before, self._now = self._now, now
         self._follow_rests()
         if now >= self._swept_at + IDLE_SECONDS:
@@ -114,8 +115,8 @@ class InstanceErrors:
         self._active.clear()
         entries = [*service.items() for service in self._failing.values()]
         entries.sort(key=lambda entry: (-entry[1][1], entry[0]))
-        self._published = dict(entries[:PUBLISHED_MAX])
-        return self._published
+        self.published = shared_entries(dict(entries), PUBLISHED_MAX)
+        return self.published
 
     def _follow_rests(self) -> None:
         earlier, self._rests = self._rests, self._lasting_rests()

@@ -10,15 +10,16 @@ import math
 from bisect import bisect_left
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
-from itertools import islice
 from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client import KvError, is_transient
 from kvstore.client.lowlevel import Failover
+from kvstore.gateway.telemetry.owner_shares import shared_entries
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.types import calls
 from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
+from kvstore.types.recent_traffic import BOUNDS_SECONDS, FAST_BUCKETS
 
 POLL_SECONDS: Final = 1.0
 UNSUPPORTED_POLL_SECONDS: Final = 30.0
@@ -29,6 +30,7 @@ PUBLISH_SECONDS_MAX: Final = 10.0
 BACKOFF_FACTOR: Final = 100
 """Counts are published at intervals of a step's age over this, so that long bakes write less."""
 PUBLISHED_MAX: Final = 1000
+PUBLISHED_ENTRY_BYTES: Final = 256
 SPAN_SECONDS_MIN: Final = 15.0
 SPAN_SECONDS_MAX: Final = 300.0
 SPAN_REQUESTS: Final = 200
@@ -185,7 +187,12 @@ class InstanceTraffic:
         self.sticky: list[str] = []
         self.is_supported = True
         self._new: defaultdict[str, _Counts] = defaultdict(lambda: defaultdict(t.Traffic))
-        """The counts since the last update, during which a rollout may have started."""
+        """The counts since the last update, during which a rollout may have started.
+
+        Their latencies are in the finer buckets of ``BOUNDS_SECONDS``, as are those of ``_window``.
+        """
+        self._window: defaultdict[str, _Counts] = defaultdict(dict)
+        """With ``_new``, this adds up to the counts since the last ``take_window``."""
         self._services: dict[str, _Service] = {}
         self._sticky: set[str] = set()
 
@@ -193,16 +200,34 @@ class InstanceTraffic:
         """Count a request."""
         traffic = self._new[service][name]
         traffic.requests += 1
-        traffic.failures += has_failed
-        traffic.rejections += is_rejected
+        if has_failed:
+            traffic.failures += 1
+        if is_rejected:
+            traffic.rejections += 1
 
     def count_latency(self, service: str, name: str, seconds: float) -> None:
         """Count the duration of a successful response."""
         latencies = self._new[service][name].latencies
-        bucket = bisect_left(t.LATENCY_BOUNDS_SECONDS, seconds)
-        while len(latencies) <= bucket:
-            latencies.append(0)
-        latencies[bucket] += 1
+        bucket = bisect_left(BOUNDS_SECONDS, seconds)
+        try:
+            latencies[bucket] += 1
+        except IndexError:
+            latencies += [0] * (bucket - len(latencies))
+            latencies.append(1)
+
+    def take_window(self) -> dict[str, _Counts]:
+        """Return the counts since the previous call, by service and instance name."""
+        self._add_to_window()
+        window, self._window = self._window, defaultdict(dict)
+        for service, counts in self._new.items():
+            self._window[service] = {name: _NO_TRAFFIC - each for name, each in counts.items()}
+        return window
+
+    def _add_to_window(self) -> None:
+        for service, counts in self._new.items():
+            window = self._window[service]
+            for name, traffic in counts.items():
+                window[name] = window.get(name, _NO_TRAFFIC) + traffic
 
     def needs_evidence(self, instance: ServiceInstance, now: float) -> bool:
         """Return whether a rollout needs an instance's responses, even if they are errors."""
@@ -222,7 +247,12 @@ class InstanceTraffic:
         may include the failures of an unlisted canary, which would then seem to be usual.
         """
         by_name = {each.name: each for each in rollouts}
-        for name in self._new:
+        self._add_to_window()
+        for name, counts in self._new.items():
+            for traffic in counts.values():
+                if latencies := traffic.latencies:
+                    # The first bucket of rollouts spans all the fast ones.
+                    latencies[: FAST_BUCKETS + 1] = [sum(latencies[: FAST_BUCKETS + 1])]
             if name not in self._services:
                 self._services[name] = _Service(now)
         for name, service in list(self._services.items()):
@@ -230,15 +260,15 @@ class InstanceTraffic:
             if service.is_idle:
                 del self._services[name]
                 self._sticky.discard(name)
-        entries = (*each.published.items() for each in self._services.values())
-        self.published = dict(islice(entries, PUBLISHED_MAX))
+        entries = {**each.published for each in self._services.values()}
+        self.published = shared_entries(entries, PUBLISHED_MAX, PUBLISHED_ENTRY_BYTES)
         self.last = {
             key: service.last[key]
             for service in self._services.values()
             for key in service.published
             if key in service.last and key in self.published
         }
-        self.sticky = sorted(self._sticky.intersection(by_name))
+        self.sticky = sorted(self._sticky.intersection(key.split("/")[1] for key in self.published))
 
     async def follow(self, transport: Failover[Any], on_changed: Callable[[], None]) -> None:
         """Poll the cluster for the services that have canaries, until canceled."""

@@ -105,6 +105,7 @@ class Counts(msgspec.Struct):
         is_store_connected: Whether the worker is receiving changes.
         certificates: The seconds until each certificate in effect expires, by file.
         issuers_failing: The names of the issuers whose keys the last fetch could not load.
+        failing_services: The revision of the last change of each service that fails requests.
     """
 
     requests: dict[SeriesKey, RequestSeries] = {}
@@ -129,6 +130,7 @@ class Counts(msgspec.Struct):
     skipped_collections: int = 0
     certificates: dict[str, int] = {}
     issuers_failing: list[str] = []
+    failing_services: dict[str, int] = {}
 
     def add(self, outcome: RequestOutcome) -> None:
         """Count a completed request."""
@@ -201,6 +203,10 @@ def total(workers: Iterable[Counts]) -> Counts:
         result.resting |= counts.resting
         for pair, count in counts.invalid_documents.items():
             result.invalid_documents[pair] = max(count, result.invalid_documents.get(pair, 0))
+        for service, revision in counts.failing_services.items():
+            result.failing_services[service] = max(
+                revision, result.failing_services.get(service, 0)
+            )
         for path, left in counts.certificates.items():
             result.certificates[path] = min(left, result.certificates.get(path, left))
         result.issuers_failing = sorted({*result.issuers_failing, *counts.issuers_failing})
@@ -287,6 +293,12 @@ def _other_families(counts: Counts) -> Iterator[Family]:
         "gauge",
         "Available instances of each registered or routed service.",
         [(labels(service=name), count) for name, count in sorted(counts.service_instances.items())],
+    )
+    yield Family(
+        "kvstore_gateway_failing_service_revision",
+        "gauge",
+        "Store revision of the last change of each service that is degraded by failed requests.",
+        [(labels(service=name), it) for name, it in sorted(counts.failing_services.items())],
     )
     yield Family(
         "kvstore_gateway_invalid_documents",

@@ -47,6 +47,7 @@ def check_service_health(health: ServiceHealthResponse) -> Iterator[Problem]:
     """Report the members' verdicts. One team's service must not change the exit code."""
     for verdict, problem_id in _IDS.items():
         services = [each for each in health.services if each.health == verdict]
+        services.sort(key=lambda each: not each.fails_requests)
         lines = [f"{each.service}: {each.reason}" for each in services[:NAMED_MAX]]
         if len(services) > NAMED_MAX:
             lines.append(f"and {len(services) - NAMED_MAX} more")

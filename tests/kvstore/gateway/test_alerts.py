@@ -14,11 +14,13 @@ import yaml
 
 from kvstore.gateway.listeners import incoming_tls, open_sockets
 from kvstore.gateway.proxy.load_balancer import FAILURES_MAX
+from kvstore.gateway.telemetry import failing_services
 from kvstore.shared.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.outcomes import outcome
 from tests.kvstore.gateway.support import FakeInstance, echo_request
 from tests.kvstore.gateway.workers import Gateways, running_gateways
 from tests.support.certificates import Authority
+from tests.support.waiting import until
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 ALERTS = DEPLOY / "gateway-alerts.yaml"
@@ -30,6 +32,7 @@ TARGET_LABELS = {"job", "instance"}
 
 @pytest.fixture
 async def gateways(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Gateways]:
+    monkeypatch.setattr(failing_services, "POLL_SECONDS", 0.05)
     async with running_gateways(monkeypatch) as gateways:
         await gateways.db.put("gateway/routes/shop", "host: shop.test\nservice: web")
         yield gateways
@@ -70,6 +73,12 @@ async def exported_labels(gateways: Gateways, directory: Path) -> dict[str, set[
     for _ in range(20 * FAILURES_MAX):
         await running.status("http://shop.test/")
     running.worker._records.end(outcome(grpc_status="INTERNAL"))
+    running.worker._dispatcher.errors.count("web", "1", 50, 50)
+    revision = await gateways.db.put("gateway/routes/shop", "host: shop.test\nservice: web\n")
+    await until(running.worker._failing_services.last_changes)
+    assert (await running.metrics())[
+        'kvstore_gateway_failing_service_revision{service="web"}'
+    ] == revision
     exported: dict[str, set[str]] = defaultdict(set)
     for series in await running.metrics():
         exported[series.partition("{")[0]] |= {*re.findall(r'(\w+)="', series), *TARGET_LABELS}

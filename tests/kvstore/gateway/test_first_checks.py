@@ -10,6 +10,7 @@ from kvstore.gateway import worker as module
 from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.gateway.worker import Worker, WorkerSettings
 from kvstore.shared.tracing.settings import read_environment
+from kvstore.types.omitted_keys import OmittedKeys, key_digest
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
 from tests.kvstore.gateway.workers import Gateways, RunningWorker, running_gateways
 from tests.support.waiting import until
@@ -78,6 +79,7 @@ async def test_slow_check_delays_only_readiness(monkeypatch: pytest.MonkeyPatch)
         )
         record = first.worker._describe()
         assert (record.starting, record.is_truncated) == (["services/shop/0"], True)
+        assert record.omitted == OmittedKeys(starting=frozenset({key_digest("services/shop/1")}))
         assert (await first.metrics())['kvstore_gateway_service_instances{service="shop"}'] == 0
         allowed.set()
         await until(lambda: not first.worker._why_not_ready())

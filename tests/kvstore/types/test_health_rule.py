@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from kvstore.types import KeyValue
 from kvstore.types.health_rule import CheckResults, combine, ejections
+from kvstore.types.omitted_keys import OmittedKeys, key_digest
 
 NAME = "services/web/1"
 ITEM = KeyValue(NAME.encode(), 5, 5, 1, b'{"address":"a:1","health":"/"}', 7)
@@ -67,3 +68,21 @@ def test_half_of_the_gateways_eject_an_instance(gateways: str, is_ejected: bool)
     kinds = GATEWAYS | {"avoids": replace(GATEWAYS["fails"], aside=frozenset({NAME}))}
     processes = {b"%d/1" % n: kinds[each] for n, each in enumerate(gateways.split())}
     assert (ITEM.key in ejections(processes)) == is_ejected
+
+
+@pytest.mark.parametrize("own", ["", "passing", "failing"])
+def test_omitted_instance_has_the_status_of_a_listed_one(own: str) -> None:
+    digests, cut_off = frozenset({key_digest(NAME)}), replace(CURRENT, is_truncated=True)
+    omitting = {
+        "passes": replace(cut_off, omitted=OmittedKeys()),
+        "fails": replace(cut_off, omitted=OmittedKeys(unhealthy=digests)),
+        "starts": replace(cut_off, omitted=OmittedKeys(starting=digests)),
+        "overflows": replace(cut_off, omitted=OmittedKeys(is_truncated=True)),
+    }
+    kinds = [*omitting.items(), *((name, GATEWAYS[name]) for name in omitting)]
+    reports = {f"own_{own}": frozenset({(ITEM.key, ITEM.lease)})} if own else {}
+    for gateways in (each for size in range(4) for each in product(kinds, repeat=size)):
+        processes = {b"%d/1" % n: results for n, (_, results) in enumerate(gateways)}
+        verdicts = replace(combine(processes, lambda _: ITEM.create_revision), **reports)
+        status = verdicts.within(b"services/web/", 9).status_of(ITEM)
+        assert status == expected(tuple(name for name, _ in gateways), own), gateways

@@ -9,6 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.omitted_keys import OmittedKeys, requests_in_flight
 from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -21,6 +22,7 @@ class _Status(msgspec.Struct):
     revisions: dict[str, _Count] = {}
     requests: dict[str, _Count] = {}
     dns_ttl: _Count = 0
+    omitted: OmittedKeys | None = None
 
 
 _decode: Final = msgspec.json.Decoder(_Status).decode
@@ -71,6 +73,6 @@ class DrainHandlers:
                 continue
             applied = (each for prefix, each in status.revisions.items() if key.startswith(prefix))
             name = item.key.removeprefix(GATEWAYS).decode(errors="replace")
-            requests = status.requests.get(key, 0)
+            requests = requests_in_flight(key, status.requests, status.omitted)
             gateways.append(t.GatewayDrain(name, max(applied, default=0), requests, status.dns_ttl))
         return t.DrainStatusResponse(backend.header(), gateways)

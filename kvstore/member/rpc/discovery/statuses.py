@@ -159,6 +159,11 @@ class Statuses:
         return self._ejected
 
     @property
+    def gateway_records(self) -> list[t.KeyValue]:
+        """The status records that count, as of the last ``verdicts``."""
+        return self._not_restored(self._records)
+
+    @property
     def has_gateways(self) -> bool:
         """Whether any gateway is running, as of the last ``verdicts``."""
         return any(self._parsed.values())

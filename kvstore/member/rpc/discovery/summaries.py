@@ -8,6 +8,12 @@ import msgspec
 from kvstore import types as t
 from kvstore.member.node.peer_notes import PeerNotes
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.discovery.gateway_traffic import (
+    GatewayTraffic,
+    failed_requests,
+    instance_errors,
+)
+from kvstore.member.rpc.discovery.last_change import LastChange, LastChanges
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
@@ -19,6 +25,7 @@ from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.types.prefixes import ROUTES, SERVICES
+from kvstore.types.recent_traffic import RecentTraffic, recent_traffic
 from kvstore.types.service_health import (
     DEGRADED,
     DOWN,
@@ -31,7 +38,8 @@ from kvstore.types.service_health import (
     READY,
     UNCHECKED,
 )
-from kvstore.util.quoting import escape_text
+from kvstore.util.error_counts import ErrorCount
+from kvstore.util.quoting import counted, escape_text
 from kvstore.util.time_slicing import Budget, Sliced
 
 INSTANCES_MAX: Final = 50_000
@@ -58,10 +66,15 @@ class ServiceSummary(msgspec.Struct):
         needs_attention: Whether it is down or degraded.
         layers: The distinct lists of prefixes that its instances report, if it alone was requested.
         unchecked: The number of serving instances whose health check nobody runs.
-        health: ``down`` if no instance is serving. ``degraded`` if one is faulty or rejecting, or
-            if a route names the service and no gateway runs. Else ``unchecked`` or ``healthy``.
+        health: ``down`` if no instance is serving. ``degraded`` if one is faulty, rejecting or
+            fails requests, or if a route names the service and no gateway runs. Else ``unchecked``
+            or ``healthy``.
         reason: The evidence, such as ``4 of 5 serving, 1 draining``.
         file_layers: The lists in ``layers`` that an instance reads as files, without merging.
+        fails_requests: Whether gateways report that an instance clearly fails its requests.
+        last_change: Set if it fails requests.
+        traffic: Its recent requests through the gateways, if it had any.
+        instance_traffic: The same by instance name, if it alone was requested.
     """
 
     service: str
@@ -74,6 +87,23 @@ class ServiceSummary(msgspec.Struct):
     health: str = ""
     reason: str = ""
     file_layers: list[list[str]] = []
+    fails_requests: bool = False
+    last_change: LastChange | None = None
+    traffic: RecentTraffic | None = None
+    instance_traffic: dict[str, RecentTraffic] = {}
+
+
+class _Suspect(msgspec.Struct):
+    """A service of which a gateway reports errors.
+
+    Attributes:
+        counts: The requests and failures of its instances that are not draining.
+        layers: Those that its instances report, including the ones that the caller may not read.
+    """
+
+    instances: list[t.KeyValue] = []
+    counts: list[ErrorCount] = []
+    layers: dict[bytes, None] = {}
 
 
 class ServiceSummaries(msgspec.Struct):
@@ -100,6 +130,7 @@ class Summarizer:
         self._notes = notes
         self._statuses = statuses
         self._routed = RoutedServices(access)
+        self._traffic = GatewayTraffic()
 
     async def summaries(self, request: t.ChildrenRequest, caller: CallContext) -> ServiceSummaries:
         """Return the summaries under a prefix that begins with ``services/``."""
@@ -114,22 +145,35 @@ class Summarizer:
         prefix = SERVICES if SERVICES.startswith(request.prefix) else request.prefix
         if not prefix.startswith(SERVICES):
             return t.ServiceHealthResponse(header(self._access.store.revision))
-        result = await self._summarize(prefix, identity, wants_layers=False)
+        result = await self._summarize(prefix, identity, wants_details=False)
         verdicts = [
-            t.ServiceHealth(each.service, each.health, each.reason) for each in result.services
+            t.ServiceHealth(
+                each.service,
+                each.health,
+                each.reason,
+                each.fails_requests,
+                each.last_change.revision if each.last_change else 0,
+            )
+            for each in result.services
         ]
         return t.ServiceHealthResponse(
             header(result.revision), verdicts, result.more, result.unserved_routes
         )
 
     async def _summarize(
-        self, prefix: bytes, identity: Identity, *, wants_layers: bool = True
+        self, prefix: bytes, identity: Identity, *, wants_details: bool = True
     ) -> ServiceSummaries:
         await self._notes.wait_copied()
         routing = await self._routed.read()
         readable = read_coverage(self._access.backend.machine.auth, identity)
         tally = _Tally(
-            self._access, self._statuses, readable, prefix, routing, wants_layers=wants_layers
+            self._access,
+            self._statuses,
+            self._traffic,
+            readable,
+            prefix,
+            routing,
+            wants_details=wants_details,
         )
         return await self._access.sliced(tally.run)
 
@@ -141,11 +185,12 @@ class _Tally:
         self,
         access: SystemAccess,
         statuses: Statuses,
+        traffic: GatewayTraffic,
         readable: Coverage,
         prefix: bytes,
         routing: Routing,
         *,
-        wants_layers: bool,
+        wants_details: bool,
     ) -> None:
         self._machine = access.backend.machine
         self._revision = access.store.revision
@@ -156,13 +201,17 @@ class _Tally:
         self._ejected = statuses.ejected
         self._has_gateways = statuses.has_gateways
         self._routing = routing
-        self._wants_layers = wants_layers and prefix != SERVICES
+        self._wants_details = wants_details
+        self._wants_layers = wants_details and prefix != SERVICES
+        self._processes = traffic.read(statuses.gateway_records)
+        self._errors = instance_errors(self._processes)
+        self._suspects = {_service_name(key): _Suspect() for key in self._errors}
         self._expired_since_ms = 1000 * (access.backend.authorizer.wall_clock() - EXPIRED_SECONDS)
         self._services: dict[bytes, ServiceSummary] = {}
         self._failures = list(self._machine.failures.services.values())
         self._expiries = list(self._machine.failures.expired.values())
         self._causes: dict[str, str] = {}
-        """The failure that has left each service without instances."""
+        """The failure that has left each service without instances, or its failed requests."""
         self._more = False
 
     def run(self, budget: Budget) -> Sliced[ServiceSummaries]:
@@ -182,6 +231,9 @@ class _Tally:
         if reads_routes and not self._more:
             yield from _for_each(list(self._routing.services), self._add_target, budget)
         services = [self._services[name] for name in sorted(self._services)]
+        yield from self._add_failed_requests(budget)
+        if self._wants_details and self._processes:
+            yield from _for_each(services, self._add_traffic, budget)
         yield from _for_each(services, self._judge, budget)
         is_restricted = not self._visibility.may_read([self._prefix])
         unserved = self._routing.routes if reads_routes and not self._has_gateways else 0
@@ -215,6 +267,30 @@ class _Tally:
             summary.unchecked += status == UNCHECKED
         else:
             summary.not_serving[status] = summary.not_serving.get(status, 0) + 1
+        if self._suspects and (suspect := self._suspects.get(_service_name(item.key))):
+            suspect.instances.append(item)
+            if status != DRAINING and item.key in self._errors:
+                suspect.counts.append(self._errors[item.key])
+        name = _instance_name(item.key) if self._wants_layers else ""
+        if name and (traffic := recent_traffic(self._processes, summary.service, name)):
+            summary.instance_traffic[name] = traffic
+
+    def _add_traffic(self, summary: ServiceSummary) -> None:
+        summary.traffic = recent_traffic(self._processes, summary.service)
+
+    def _add_failed_requests(self, budget: Budget) -> Sliced[None]:
+        changes = LastChanges(self._machine.store, self._revision, self._readable)
+        for name, suspect in self._suspects.items():
+            if not (failed := failed_requests(suspect.counts)):
+                continue
+            summary, (instances, count) = self._services[name], failed
+            routes = self._routing.records.get(summary.service, ())
+            change = yield from changes.find(suspect.layers, routes, suspect.instances, budget)
+            summary.fails_requests, summary.last_change = True, change
+            self._causes[summary.service] = (
+                f"{counted(instances, 'instance')} failed {count.share:.0%} of "
+                f"{count.requests:,} requests, last change: {change or 'unknown'}"
+            )
 
     def _add_expiry(self, expiry: Failure) -> None:
         key = expiry.key
@@ -230,7 +306,7 @@ class _Tally:
             return
         summary = self._summary_of(failure.key)
         if not summary.serving and summary.not_serving.keys() <= {EXPIRED}:
-            instance = failure.key.split(b"/", 2)[-1].decode(errors="replace")
+            instance = _instance_name(failure.key)
             self._causes[summary.service] = escape_text(f"{instance} failed: {failure.reason}")
 
     def _add_report(self, record: t.KeyValue) -> None:
@@ -238,6 +314,8 @@ class _Tally:
         if report is None or not report.registration:
             return
         key = report.registration.encode()
+        if suspect := self._suspects.get(_service_name(key)):
+            suspect.layers |= dict.fromkeys(report.prefixes)
         # A running program that is not registered makes its service known, without instances.
         is_known = self._more or _service_name(key) in self._services
         if is_known and not (report.error or wants_layers):
@@ -264,9 +342,10 @@ class _Tally:
 
     def _judge(self, summary: ServiceSummary) -> None:
         lacks_gateway = summary.service in self._routing.services and not self._has_gateways
+        is_faulty = summary.fails_requests or not _FAULTS.isdisjoint(summary.not_serving)
         if not summary.serving:
             summary.health = DOWN
-        elif lacks_gateway or summary.rejecting or not _FAULTS.isdisjoint(summary.not_serving):
+        elif lacks_gateway or summary.rejecting or is_faulty:
             summary.health = DEGRADED
         else:
             summary.health = UNCHECKED if summary.unchecked else HEALTHY
@@ -278,6 +357,10 @@ class _Tally:
 
 def _service_name(key: bytes) -> bytes:
     return key.removeprefix(SERVICES).partition(b"/")[0]
+
+
+def _instance_name(key: bytes) -> str:
+    return key.split(b"/", 2)[-1].decode(errors="replace")
 
 
 def _evidence(summary: ServiceSummary, *, lacks_gateway: bool) -> Iterator[str]:

@@ -36,6 +36,7 @@ class Routing(NamedTuple):
         more: Whether a limit cut off some.
         weighted: The services and versions that have a share of some route's requests.
         standby: Those that some route names, but gives no share.
+        records: The routes that name each service.
     """
 
     routes: int = 0
@@ -43,6 +44,7 @@ class Routing(NamedTuple):
     more: bool = False
     weighted: frozenset[tuple[str, str]] = frozenset()
     standby: frozenset[tuple[str, str]] = frozenset()
+    records: Mapping[str, list[t.KeyValue]] = frozendict()
 
     def avoids(self, service: str, version: str) -> bool:
         """Return whether the routes send a service's traffic to its other versions.
@@ -72,7 +74,8 @@ class RoutedServices:
             page = await self._access.sliced(lambda budget: store.range(request, budget, 2**63))
             if page.kvs != self._records:
                 self._targets = await asyncio.to_thread(_parse, page.kvs, self._targets)
-                self._routing = _routing_of(frozenset[_Target]().union(*self._targets.values()))
+                routing = _routing_of(frozenset[_Target]().union(*self._targets.values()))
+                self._routing = routing._replace(records=_by_service(page.kvs, self._targets))
                 self._records = page.kvs
             return self._routing._replace(routes=page.count, more=page.more)
 
@@ -80,6 +83,14 @@ class RoutedServices:
 def _parse(records: list[t.KeyValue], known: _Targets) -> _Targets:
     values = (record.value for record in records)
     return {text: known[text] if text in known else _targets_of(text) for text in values}
+
+
+def _by_service(records: list[t.KeyValue], targets: _Targets) -> dict[str, list[t.KeyValue]]:
+    by_service: dict[str, list[t.KeyValue]] = {}
+    for record in records:
+        for target in targets[record.value]:
+            by_service.setdefault(target.service, []).append(record)
+    return by_service
 
 
 def _targets_of(text: bytes) -> frozenset[_Target]:

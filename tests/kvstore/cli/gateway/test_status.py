@@ -9,7 +9,9 @@ import pytest
 from kvstore.cli.gateway import status
 from kvstore.client import lowlevel
 from kvstore.client.discovery.gateway_status import Gateway
-from kvstore.types import HealthReportRequest, calls
+from kvstore.types import DrainStatusRequest, HealthReportRequest, calls
+from kvstore.types.omitted_keys import OmittedKeys, key_digest
+from kvstore.types.recent_traffic import TrafficWindow
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -145,3 +147,28 @@ def test_status_reports_a_public_issuer_whose_groups_grant_nothing(run, db, grou
     issuer = "issuer: https://token.actions.githubusercontent.com\naudience: shop\nkeys: []\n"
     db.put("gateway/issuers/ci", issuer + groups, force=True)
     assert ("warning: issuers/ci: " in run("gateway", "status")[2]) == bool(groups)
+
+
+def test_status_shows_the_traffic_of_services_and_instances(run, db):
+    db.put("services/web/1", "10.0.0.7:80")
+    db.put("services/web/2", "10.0.0.8:80")
+    window = TrafficWindow(60, 600, 60, 18, (540,))
+    record = Gateway(revisions={"": 99}, recent={"web": window, "services/web/2": window})
+    db.put("gateway/members/g/1", msgspec.json.encode(record))
+    table = run("gateway", "status")[1].decode()
+    for name in ("all", "2"):
+        assert re.search(rf"web\W+{name}\W+10\W+10.0%\W+341 ms\W+394 ms", table), table
+    traffic = json.loads(run("gateway", "status", "-w=json")[1])["traffic"]
+    assert [(row["instance"], row["error_share"]) for row in traffic] == [("", 0.1), ("2", 0.1)]
+    assert json.loads(run("gateway", "status", "api", "-w=json")[1])["traffic"] == []
+
+
+def test_omitted_instance_has_not_drained(run, db):
+    db.put("services/web/1", '{"address": "10.0.0.7:80", "draining": true}')
+    omitted = OmittedKeys(requests=frozenset({key_digest("services/web/1")}))
+    record = Gateway(revisions={"": 99}, omitted=omitted)
+    db.put("gateway/members/g/1", msgspec.json.encode(record))
+    assert b"draining, 1 requests in flight" in run("gateway", "status")[1]
+    request = DrainStatusRequest(b"services/web/1")
+    response = lowlevel.run(db.transport.invoke(calls.DRAIN_STATUS, request))
+    assert response.gateways[0].requests == 1

@@ -116,8 +116,17 @@ def test_large_fleets_are_sampled_and_idle_ones_forgotten() -> None:
             traffic.count(service.name, str(number), has_failed=False, is_rejected=False)
     traffic.update(services, 0)
     assert len(traffic.published) == PUBLISHED_MAX
-    assert sum("/s0/" in key for key in traffic.published) == 1 + t.COUNTED_CANARIES_MAX
-    assert "services/s0/99" in traffic.published
+    assert all(f"services/{each.name}/99" in traffic.published for each in services)
+    traffic.update(services[:1], 1)
+    assert len(traffic.published) == 1 + t.COUNTED_CANARIES_MAX
     for now in (300, 600):
         traffic.update([], now)
     assert not traffic._services
+
+
+def test_rollouts_get_latencies_in_their_own_buckets() -> None:
+    traffic = InstanceTraffic()
+    for seconds in (0.0001, 0.01, 0.025, 0.026, 99):
+        traffic.count_latency("shop", "a", seconds)
+    traffic.update([FIRST], 1)
+    assert traffic.published[KEY][0].latencies == [3, 1, *[0] * 20, 1]

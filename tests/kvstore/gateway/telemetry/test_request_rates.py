@@ -5,7 +5,10 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvstore.gateway.telemetry.request_rates import SERVICES_MAX, Rates
+from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
+from kvstore.gateway.telemetry.request_rates import RECENT_INSTANCES_MAX, SERVICES_MAX, Rates
+from kvstore.types import Traffic
+from kvstore.types.recent_traffic import TrafficReport, recent_traffic
 
 
 def test_rates_cover_the_last_window():
@@ -40,3 +43,41 @@ def test_rates_change_at_most_once_a_minute_and_settle_when_idle(steps):
 def test_only_the_busiest_services_are_reported():
     rates = Rates().measure(lambda: {(f"{at:03}", False): 10 * at for at in range(1000)}, 10)
     assert list(rates) == [f"{at:03}" for at in range(1000 - SERVICES_MAX, 1000)]
+
+
+def test_each_request_is_in_one_window_with_its_latency():
+    traffic, totals = InstanceTraffic(), {("web", False): 0}
+    rates = Rates(traffic.take_window)
+
+    def send(name, count, seconds):
+        totals["web", False] += count
+        for _ in range(count):
+            traffic.count("web", name, has_failed=False, is_rejected=False)
+            traffic.count_latency("web", name, seconds)
+
+    def shown(name):
+        return recent_traffic([TrafficReport(recent=rates.recent)], "web", name)
+
+    for now in (60, 120):
+        send("fast", 540, 0.003)
+        traffic.update([], now - 1)
+        send("slow", 60, 0.3)
+        rates.measure(totals.copy, now)
+        web, fast, slow = map(shown, ("", "fast", "slow"))
+        assert [each.requests_per_second for each in (web, fast, slow)] == [10, 9, 1]
+        assert 2 < web.median_ms < 4
+        assert 280 < web.p95_ms <= 400
+        assert fast.p95_ms < 4
+        assert 280 < slow.median_ms <= 400
+    rates.measure(totals.copy, 180)
+    assert rates.recent == {}
+
+
+def test_failing_and_slow_instances_of_a_large_fleet_are_reported():
+    fleet = {str(at): Traffic(9, latencies=[9]) for at in range(RECENT_INSTANCES_MAX)}
+    fleet |= {"slow": Traffic(9, latencies=[0, 0, 9]), "failing": Traffic(9, 9)}
+    rates = Rates(lambda: {"web": fleet})
+    rates.measure(dict, 60)
+    assert len(rates.recent) == RECENT_INSTANCES_MAX
+    assert {"services/web/slow", "services/web/failing"} <= rates.recent.keys()
+    assert rates.omits_recent
