@@ -20,6 +20,7 @@ from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.callers.passwords import PasswordCache, PasswordCheck
 from kvstore.routes.errors import GatewayError
 from kvstore.routes.explain import STARTING, Explanation, PlannedCheck, auth_service_user, explain
+from kvstore.routes.hidden_services import HiddenServices, Readable
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
@@ -130,6 +131,8 @@ def build_table(stored: Stored, short_hosts: bytes | None = None) -> RoutingTabl
 def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[bytes, str]:
     """Return why the running gateways avoid each ejected or starting instance, by key."""
     listed = {name.encode() for each in running for name in (*each.aside, *each.starting)}
+    if any(each.omitted for each in running):
+        listed = {key for key in stored if key.startswith(SERVICES)}
     instances = [KeyValue(key, 1, value=value) for key, value in stored.items() if key in listed]
     faults = {**gateway.faults for gateway in running}
     reasons = {}
@@ -138,7 +141,7 @@ def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[byte
             reasons[key] = STARTING
         elif state in (HEALTH_FAILING, HEALTH_EJECTED):
             name = key.decode()
-            count = sum(name in gateway.aside for gateway in running)
+            count = sum(gateway.avoids(name) for gateway in running)
             fault = f" ({faults[name]})" if name in faults else ""
             reasons[key] = (
                 f"it is ejected: it failed in {count} of {len(running)} gateway processes{fault}"
@@ -216,6 +219,7 @@ def explain_dry_run(
     named: Consumer | None,
     identify: Callable[[bool, bool], AuthResult],
     unhealthy: Mapping[bytes, str],
+    readable: Readable,
     *,
     is_public: bool = False,
 ) -> tuple[Consumer | None, Explanation]:
@@ -223,6 +227,8 @@ def explain_dry_run(
 
     ``identify`` takes whether the route is open, and whether it is delegated to an auth service.
     """
+    hidden = HiddenServices(head, readable, is_public=is_public)
+    table = hidden.with_placeholders(table)
     decision = table.decide(head, 0.0, is_public=is_public)
     policy = table.access_policy(decision)
     consumer: AuthResult = named
@@ -232,11 +238,10 @@ def explain_dry_run(
     if isinstance(consumer, GatewayError):
         explanation = explain(table, head, unhealthy=unhealthy, is_public=is_public)
         return None, msgspec.structs.replace(
-            explanation, refusal=consumer, sent=None, auth_service=msgspec.UNSET
+            hidden.correct(explanation), refusal=consumer, sent=None, auth_service=msgspec.UNSET
         )
-    return consumer, explain(
-        table, head, consumer=consumer, unhealthy=unhealthy, is_public=is_public
-    )
+    explanation = explain(table, head, consumer=consumer, unhealthy=unhealthy, is_public=is_public)
+    return consumer, hidden.correct(explanation)
 
 
 def describe_routes(stored: Stored) -> list[dict[str, Any]]:

@@ -27,7 +27,7 @@ from kvstore.routes.table.policy import Decision, Rules
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable, inherited_by
 from kvstore.shared.http.request_head import RequestHead
-from kvstore.types.prefixes import SERVICES
+from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 
 LINES_MAX: Final = 20
 """The maximum number of routes or instances in the text output."""
@@ -143,6 +143,8 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
         warnings: A 503 behind a denial, the route's conflicts, and a version that yields its share.
         auth_service: The check, if the request needs one.
         inherited: The rules of other routes, if any cover the request.
+        hidden: The services involved that the user may not read, if any. The rest assumes that they
+            have instances. Without ``service`` and ``refusal``, it is unknown whether they exist.
     """
 
     route: str
@@ -157,6 +159,7 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
     warnings: tuple[str, ...] = ()
     auth_service: PlannedCheck | msgspec.UnsetType = msgspec.UNSET
     inherited: tuple[InheritedRule, ...] | msgspec.UnsetType = msgspec.UNSET
+    hidden: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 _PER_REQUEST_HEADERS: Final = (
@@ -470,12 +473,21 @@ def as_text(explanation: Explanation) -> str:
     lines = []
     if error := explanation.refusal:
         lines.append(f"{error.status}: {error.title}. {error.detail}")
-    else:
+    if hidden := explanation.hidden or ():
+        needed = " and ".join(f"{SERVICES_TEXT}{name}/" for name in hidden)
+        lines.append(
+            f"you may not see this: whether service {' or '.join(hidden)} has instances; "
+            f"it needs read permission on {needed}"
+        )
+    if not (error or explanation.service):
+        lines.append("no route matches, so gateways respond with 404 unless such a service exists")
+    elif not error:
         source = f"route {explanation.route}" if explanation.route else "service name"
-        lines.append(f"forwarded to service {explanation.service} by {source}")
+        condition = ", if an instance is available" if hidden else ""
+        lines.append(f"forwarded to service {explanation.service} by {source}{condition}")
         if not explanation.route:
             lines.append(f"to change the default settings, {by_name_advice(explanation.service)}")
-        if all(reason.why_not for reason in explanation.instances):
+        if not hidden and all(reason.why_not for reason in explanation.instances):
             lines.append("all instances have failed, so gateways try them anyway")
     if explanation.callers:
         lines.append(f"allowed: {' or '.join(explanation.callers)}")

@@ -32,6 +32,8 @@ from kvstore.routes.explain import as_text
 from kvstore.routes.parsing.document_types import READERS
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
+from kvstore.store.auth.ranges import Coverage
+from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.common.terminal import print_escaped
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import GATEWAYS_TEXT, SERVICES_TEXT
@@ -93,6 +95,7 @@ def explain(
         named,
         identify,
         unhealthy_instances(stored, running),
+        Coverage(readable_ranges(store, SERVICES_TEXT)).covers,
         is_public=public,
     )
     if current_options().write_out == "json":

@@ -28,7 +28,8 @@ from kvstore.member.api.rest.watch import RestWatches
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.shared.http.tls.server import wall_clock
-from kvstore.types import SKIPPED_FORBIDDEN, RangeRequest, RangeResponse
+from kvstore.store.auth.authorize import read_coverage
+from kvstore.types import SKIPPED_FORBIDDEN, ChildrenRequest, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import CONSUMERS, GATEWAYS, GATEWAYS_TEXT, ISSUERS, ROUTES, SERVICES
 from kvstore.types.rows import Rest
@@ -139,6 +140,7 @@ class GatewayExplanation(msgspec.Struct):
     problems: list[str]
     auth_service: Maybe[dict[str, Any]] = UNSET
     inherited: Maybe[list[_InheritedRule]] = UNSET
+    hidden: Maybe[list[str]] = UNSET
 
 
 class _Stored(NamedTuple):
@@ -238,6 +240,8 @@ class RestGateway(Handlers):
         hosts: dict[bytes, bytes] = {}
         if statuses is not None and not query.revision:
             hosts = (await self._stored((SHORT_HOSTS,), revision, caller)).values
+        identity = await self._service.handlers.lookups.admit(ChildrenRequest(SERVICES), caller)
+        readable = read_coverage(self._service.machine.auth, identity)
 
         def evaluate() -> GatewayExplanation:
             name = query.consumer
@@ -250,6 +254,7 @@ class RestGateway(Handlers):
                     stored, head, wall_clock(), is_open=is_open, is_delegated=is_delegated
                 ),
                 dry_run.unhealthy_instances(stored, running),
+                readable.covers,
                 is_public=query.public,
             )
             body = msgspec.to_builtins(explanation)

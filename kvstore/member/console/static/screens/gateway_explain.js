@@ -16,6 +16,7 @@ export function renderExplanation(explanation) {
     "div.explanation",
     {},
     verdict(explanation),
+    explanation.hidden ? h("p.warning", {}, hiddenNote(explanation.hidden)) : null,
     [...explanation.problems, ...explanation.warnings].map((problem) => h("p.warning", {}, problem)),
     h(
       "div.reasons",
@@ -30,6 +31,11 @@ export function renderExplanation(explanation) {
   );
 }
 
+function hiddenNote(services) {
+  const needed = services.map((name) => `services/${name}/`).join(" and ");
+  return printable(`You may not see this: whether service ${services.join(" or ")} has instances. It needs read permission on ${needed}.`);
+}
+
 function verdict(explanation) {
   const caller = explanation.consumer ? h("p", {}, "The caller is ", h("strong", {}, explanation.consumer), ".") : null;
   const check = explanation.auth_service ? h("p", {}, `This assumes that auth service ${printable(explanation.auth_service.name)} admits the request. It was not asked.`) : null;
@@ -42,13 +48,16 @@ function verdict(explanation) {
     // Preflight responses and redirects are not errors.
     return h(`div.verdict.${status < 400 ? "yes" : "no"}`, { tabindex: "-1" }, h("p.first", {}, h("strong", {}, `${status} `), title), h("p", {}, detail), caller, callers);
   }
+  if (!explanation.service) {
+    return h("div.verdict", { tabindex: "-1" }, h("p.first", {}, "No route matches"), h("p", {}, "Gateways respond with 404 unless the request names a service."));
+  }
   const ready = explanation.instances.filter((instance) => !instance.why_not);
   const way = explanation.route ? ["via route ", routeLink(explanation.route)] : "by service name";
   return h(
     "div.verdict.yes",
     { tabindex: "-1" },
     h("p.first", {}, "Routed to ", h("strong", {}, serviceLink(explanation.service)), ", ", way),
-    h("p", {}, explanation.shares.length > 1 ? "The target is chosen by the traffic split below. For example: " : null, instanceSummary(ready)),
+    h("p", {}, explanation.shares.length > 1 ? "The target is chosen by the traffic split below. For example: " : null, explanation.hidden ? "This assumes that an instance is available." : instanceSummary(ready)),
     explanation.route ? null : h("p.quiet", {}, `To change the default settings, add a route with service: ${explanation.service} and by_name: true.`),
     caller,
     check,
