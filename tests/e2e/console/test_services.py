@@ -6,11 +6,14 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore.client import Client, Item, Store
+from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.types import HealthReportRequest, calls
+from kvstore.types.recent_traffic import TrafficWindow
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 
@@ -133,3 +136,17 @@ def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
     finally:
         for name in "abc":
             db.delete(f"services/checked/{name}")
+
+
+def test_failing_instance_is_shown_with_its_traffic_and_last_change(page: Page, db: Store) -> None:
+    key, window = "services/failing/a", TrafficWindow(60, 600, 300, 18, (300,))
+    status = Gateway(errors={key: (600, 300, 0, 0)}, recent={"failing": window, key: window})
+    with db.lease(600) as lease:
+        db.put(key, "127.0.0.9:80", lease=lease)
+        db.put("gateway/members/failing/1", msgspec.json.encode(status), lease=lease)
+        for place, row in (("", "failing"), ("failing", "127.0.0.9:80")):
+            show(page, place)
+            expect(page.get_by_text("failed 50% of 600 requests, last change: rev")).to_be_visible()
+            expect(page.get_by_role("row", name=re.compile(row))).to_contain_text(
+                re.compile(r"10\.0.*50\.0%.*341 ms.*394 ms")
+            )

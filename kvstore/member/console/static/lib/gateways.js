@@ -40,9 +40,3 @@ function read(record) {
     return null;
   }
 }
-
-/** Return a service's requests and errors per second, summed over all gateways. */
-export function ratesOf(gateways, service) {
-  const rates = (gateways ?? []).map((gateway) => gateway.rates[service] ?? [0, 0]);
-  return rates.reduce(([requests, errors], [more, failed]) => [requests + more, errors + failed], [0, 0]);
-}

@@ -147,7 +147,7 @@ function servicesPart(signal) {
 
 function servicesPanel({ total, healthy, listed, more, isRestricted }) {
   const name = ({ service }) => h("a.name", { href: link("services", bytesOf(service)) }, printable(service));
-  const row = (summary) => h("li", {}, lamp(serviceTone(summary), name(summary)), h("span.aside", {}, serviceStatus(summary)));
+  const row = (summary) => h("li", {}, lamp(serviceTone(summary), name(summary)), h(summary.fails_requests ? "span.whole.byline" : "span.aside", {}, serviceStatus(summary)));
   return [
     total ? figure(`${count(healthy)} of ${count(total)}`, "healthy") : figure("None", "registered"),
     shortList(listed, row, "services"),

@@ -39,8 +39,9 @@ export async function openService({ view, route, signal, title }) {
   const routes = routesPart(name, signal);
   const rollouts = rolloutsPart({ signal, done: () => poller.start() });
   const configuration = configurationPart(name, { signal, onChoice: () => poller.start() });
+  let summary = null;
   const poller = poll(POLL_MS, signal, async () => {
-    const summary = await readService(name, signal);
+    summary = await readService(name, signal);
     state.className = `state ${serviceTone(summary)}`;
     const reasons = () => [" · ", h("a", { href: link("instances") }, "See why")];
     fillOnChange(state, serviceStatus(summary), () => [serviceStatus(summary), summary.rejecting ? reasons() : null]);
@@ -48,7 +49,7 @@ export async function openService({ view, route, signal, title }) {
   });
   fill(view, state, poller.element, rollouts.element, instances, routes.element, configuration.element);
   updateRelativeTimes(view, signal);
-  await Promise.all([showInstances(instances, prefix, { route, signal }), poller.start()]);
+  await Promise.all([showInstances(instances, prefix, { route, signal, latest: () => summary }), poller.start()]);
 }
 
 function routesPart(name, signal) {

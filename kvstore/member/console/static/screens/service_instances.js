@@ -1,9 +1,9 @@
 // A service's instances, their status, and graceful draining.
 
 import { bytesOf, printable, toBase64 } from "../lib/bytes.js";
-import { fill, h, loading } from "../lib/dom.js";
+import { fill, h, loading, setText } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { ratesOf, readGateways } from "../lib/gateways.js";
+import { readGateways } from "../lib/gateways.js";
 import { call, fetchJson } from "../lib/http.js";
 import { instanceOf, readHealth, stateOf } from "../lib/instances.js";
 import { link } from "../lib/router.js";
@@ -17,15 +17,16 @@ import { attempt, notify } from "../parts/notice.js";
 import { emptyState, noWrap, pagination, table } from "../parts/table.js";
 import { countdown, updateCountdowns } from "../parts/countdown.js";
 import { poll } from "../parts/poll.js";
+import { TRAFFIC_COLUMNS, trafficCells, trafficText } from "../parts/traffic.js";
 
 const PAGE = 100;
 const GATEWAY_POLL_MS = 2000;
 
-/** Fill `view` with the instances under a service's prefix, and keep them up to date. */
-export async function showInstances(view, prefix, { route, signal }) {
+/** Fill `view` with the instances under a service's prefix, and keep them up to date. `latest` returns the service's last summary, if any. */
+export async function showInstances(view, prefix, { route, signal, latest }) {
   const name = printable(route.key);
   const from = route.query.get("from");
-  const rows = table(`Instances of ${name}`, ["Instance", "Address", "Zone", "Version", "Health", "State", "Time left", ""]);
+  const rows = table(`Instances of ${name}`, ["Instance", "Address", "Zone", "Version", "Health", "State", ...TRAFFIC_COLUMNS, "Time left", ""]);
   const summary = h("p.quiet");
   const failure = h("div");
   const further = h("div", {}, loading());
@@ -35,8 +36,9 @@ export async function showInstances(view, prefix, { route, signal }) {
   const readPageHealth = () => (instances.length ? readHealth({ service: instances[0].service, start: instances[0].key }, signal) : new Map());
 
   const show = () => {
-    rows.show(instances.map((instance) => instanceRow(instance, health, gateways, (draining) => drain(instance, draining))));
-    fill(summary, gateways?.length ? `${ratesOf(gateways, name)[0].toFixed(1)} requests per second` : null);
+    const traffic = new Map(Object.entries(latest()?.instance_traffic ?? {}));
+    rows.show(instances.map((instance) => instanceRow(instance, health, gateways, traffic.get(instance.name), (draining) => drain(instance, draining))));
+    setText(summary, trafficText(latest()?.traffic));
   };
   const times = updateCountdowns(rows.element, signal);
   const poller = poll(GATEWAY_POLL_MS, signal, async () => {
@@ -83,13 +85,13 @@ function snippetsOf(name) {
   };
 }
 
-function instanceRow(instance, health, gateways, drain) {
+function instanceRow(instance, health, gateways, traffic, drain) {
   const { kind, label, more } = stateOf(instance, health, gateways);
   const labels = [...instance.tags, instance.weight === 1 ? "" : `weight ${instance.weight}`].filter(Boolean);
   const cell = (text) => (text ? noWrap(printable(text)) : null);
   return {
     id: instance.key,
-    signature: JSON.stringify([{ ...instance, bytes: null }, kind, label, more]),
+    signature: JSON.stringify([{ ...instance, bytes: null }, kind, label, more, traffic]),
     cells: () => [
       [h("a", { href: link("key", instance.bytes) }, printable(instance.name)), h("div", {}, labels.map((label) => h("span.tag.quiet", {}, noWrap(label))))],
       h("span.mono", {}, cell(instance.address)),
@@ -97,6 +99,7 @@ function instanceRow(instance, health, gateways, drain) {
       cell(instance.version),
       instance.health ? h("span.mono", {}, cell(instance.health)) : null,
       [h(`span.lamp.${kind}`, {}, h("span", {}, label)), more ? h("div.quiet", {}, more) : null],
+      ...trafficCells(traffic),
       instance.lease === "0"
         ? h("span.quiet", {}, "no expiry")
         : h("a.plain", { href: link("leases", bytesOf(instance.lease)) }, countdown(instance.lease)),

@@ -3,7 +3,6 @@
 import { bytesOf, printable } from "../lib/bytes.js";
 import { fill, fillOnChange, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { ratesOf, readGateways } from "../lib/gateways.js";
 import { SERVICES } from "../lib/instances.js";
 import { link } from "../lib/router.js";
 import { readServices, serviceStatus, serviceTone } from "../lib/services.js";
@@ -12,7 +11,8 @@ import { copyAs } from "../parts/copy_as.js";
 import { denied } from "../parts/denied.js";
 import { poll } from "../parts/poll.js";
 import { canAccessSome } from "../parts/prefix.js";
-import { emptyState, lamp, table } from "../parts/table.js";
+import { emptyState, lamp, noWrap, table } from "../parts/table.js";
+import { TRAFFIC_COLUMNS, trafficCells } from "../parts/traffic.js";
 import { openService } from "./service.js";
 
 export const styles = ["parts/rows.css", "parts/table.css", "screens/instances.css", "screens/service.css"];
@@ -29,15 +29,15 @@ export async function open(context) {
 async function openList({ view, signal, shortcut }) {
   const summary = h("p.quiet");
   const further = h("div.quiet");
-  const rows = table("Services", ["Service", "Instances", "Requests/s", "Errors/s"]);
+  const rows = table("Services", ["Service", "Instances", ...TRAFFIC_COLUMNS]);
   const filter = h("input", { type: "search", name: "filter", placeholder: "Filter by name", on: { input: show } });
-  let [listing, gateways] = [null, null];
+  let listing = null;
 
   function show() {
     if (!listing) return;
     const { services } = listing;
     const matching = services.filter(({ service }) => service.includes(filter.value));
-    rows.show(matching.slice(0, SHOWN).map((service) => serviceRow(service, gateways)));
+    rows.show(matching.slice(0, SHOWN).map(serviceRow));
     const all = plural(services.length, "service") + (listing.is_restricted ? " that you may read" : "");
     setText(summary, filter.value ? `${count(matching.length)} of ${all}` : all);
     const rest = matching.length - SHOWN;
@@ -49,7 +49,7 @@ async function openList({ view, signal, shortcut }) {
   }
 
   const poller = poll(POLL_MS, signal, async () => {
-    [listing, gateways] = await Promise.all([readServices(signal), readGateways(signal)]);
+    listing = await readServices(signal);
     show();
   });
   shortcut("i", "find a service", () => filter.focus());
@@ -58,17 +58,15 @@ async function openList({ view, signal, shortcut }) {
   await poller.refresh();
 }
 
-function serviceRow(summary, gateways) {
+function serviceRow(summary) {
   const { service } = summary;
-  const [requests, errors] = ratesOf(gateways, service).map((rate) => rate.toFixed(1));
   return {
     id: service,
-    signature: JSON.stringify([summary, requests, errors, gateways?.length]),
+    signature: JSON.stringify(summary),
     cells: () => [
-      h("a", { href: link("services", bytesOf(service)) }, printable(service)),
+      h("a", { href: link("services", bytesOf(service)) }, noWrap(printable(service))),
       lamp(serviceTone(summary), serviceStatus(summary)),
-      gateways?.length ? requests : null,
-      gateways?.length ? h(Number(errors) ? "span.bad" : "span", {}, errors) : null,
+      ...trafficCells(summary.traffic),
     ],
   };
 }
