@@ -30,7 +30,7 @@ GROUPS_CLAIM: Final = "groups"
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 """A DNS label, because service names are host names. Without dots, no team's prefix has another."""
 _OWNED: Final = (b"config/", b"secrets/", ROUTES, CONSUMERS, SERVICES)
-_SHARED: Final = (b"config/base/", ROUTES, GATEWAYS)
+_SHARED: Final = (b"config/base/", ROUTES, GATEWAYS, SERVICES)
 _ADMIN_FORMAT: Final = 9
 
 

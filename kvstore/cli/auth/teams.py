@@ -76,8 +76,9 @@ def add(
     """Create the role team-NAME, which owns the names that start with NAME and a dot.
 
     For team shop, the role administers config/shop.*, secrets/shop.*, and the services, routes,
-    consumers, groups and tokens named shop.*. It also reads config/base/, all routes and the
-    gateways' status. For an existing team, the command applies only the options that you give.
+    consumers, groups and tokens named shop.*. It also reads config/base/, all services and
+    routes, and the gateways' status. For an existing team, the command applies only the options
+    that you give.
     """
     if lead == "" or (password_stdin and lead is None):
         raise click.UsageError("give the lead's user name with --lead")

@@ -179,8 +179,8 @@ def test_lead_rolls_out_a_change(page: Page, root: Client) -> None:
 
 def test_no_screen_fails_for_a_team(page: Page) -> None:
     for screen, text in {
-        "overview": "shop.cart|1 service",
-        "services": "1 service that you may read",
+        "overview": "shop.cart|2 services",
+        "services": "2 services",
         "services/shop.cart": "127.0.0.1:2",
         "keys": "services/",
         "policies": "secrets/shop.",

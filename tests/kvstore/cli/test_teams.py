@@ -259,8 +259,36 @@ def test_lead_manages_and_inspects_routes_and_consumers(site: Site) -> None:
     assert "only what you may read" in explained.err
     status = site.run("ann", "gateway status").out
     assert "shop.cart" in status
-    assert "blog.web" not in status
+    assert "blog.web" in status
     site.run("ann", "gateway delete consumers/shop.web --force")
+
+
+@pytest.mark.parametrize(
+    ("url", "hidden", "verdict"),
+    [
+        ("http://news.test/", "blog.web", "by route news, if an instance is available"),
+        ("http://blog.web.internal/", "blog.web", "by service name, if an instance is available"),
+        ("http://localhost/blog.web/", "blog.web", "404 unless such a service exists"),
+        ("http://localhost/shop.typo/", "", "404: No route or service matches"),
+        ("http://cart.test/", "", "503: Service shop.cart has no available instances"),
+    ],
+)
+def test_explain_does_not_guess_the_status_of_an_unreadable_service(
+    site: Site, url: str, hidden: str, verdict: str
+) -> None:
+    site.run(
+        "root", "put services/blog.web/a " + shlex.quote('{"address": "a:1", "version": "v2"}')
+    )
+    route = "{host: news.test, targets: [{service: blog.web, version: v2}]}"
+    site.run("root", f"put gateway/routes/news '{route}'")
+    site.run("root", "put gateway/routes/cart '{host: cart.test, service: shop.cart}' --force")
+    assert "you may not see" not in site.attempt("ann", f"gateway explain GET {url}").out
+    site.run("root", "role revoke-permission team-shop --prefix services/")
+    result = site.attempt("ann", f"gateway explain GET {url}")
+    assert verdict in result.out
+    assert (f"you may not see this: whether service {hidden}" in result.out) == bool(hidden)
+    assert "instances:" not in result.out
+    assert result.code == (0 if hidden else 1)
 
 
 @pytest.mark.parametrize("rule", ["--require-rollout --min-bake 1m", "--require-approval"])
@@ -369,6 +397,7 @@ def test_recent_changes_omit_the_hosts_that_gateways_remember(site: Site) -> Non
 def test_doctor_checks_the_services_that_a_team_may_read(
     site: Site, kvstore_server: MemoryServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    site.run("root", "role revoke-permission team-shop --prefix services/")
     site.run("root", "put services/shop.cart/1 not-an-address --force")
     site.run("root", "put services/blog.web/1 not-an-address --force")
     monkeypatch.setattr(Client, "clone", lambda client, _: nullcontext(client))

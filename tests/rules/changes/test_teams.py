@@ -40,6 +40,13 @@ def team(site: Site) -> Site:
     return site
 
 
+@pytest.fixture
+def isolated(team: Site) -> Site:
+    """Return that member, with the team's read permission on other services revoked."""
+    team.cli("--user root:pw role revoke-permission team-shop --prefix services/")
+    return team
+
+
 def cli(site: Site, line: str, stdin: str = "") -> str:
     return site.cli(f"--user lead:pw {line}", stdin.encode())
 
@@ -115,7 +122,12 @@ def test_teams_routes_are_checked_against_auth_services_that_it_may_not_read(tea
         cli(team, "get gateway/issuers/sso")
 
 
-def test_lists_have_what_the_team_may_read_and_say_so(team: Site) -> None:
+def test_team_looks_up_the_services_of_another(team: Site) -> None:
+    assert "10.0.0.7:80" in str(rest(team, "GET", "/v1/services/blog.web"))
+
+
+def test_lists_have_what_the_team_may_read_and_say_so(isolated: Site) -> None:
+    team = isolated
     listed = rest(team, "GET", "/v1/services")
     assert listed["services"] == [{"service": "shop.cart", "instances": 1}]
     assert listed["skipped"] == [t.SKIPPED_FORBIDDEN]
@@ -129,13 +141,15 @@ def test_lists_have_what_the_team_may_read_and_say_so(team: Site) -> None:
     assert routes.keys() == {"revision", "routes"}
 
 
-def test_team_explains_a_request_with_what_it_may_read(team: Site) -> None:
+def test_team_explains_a_request_with_what_it_may_read(isolated: Site) -> None:
+    team = isolated
     explained = rest(team, "POST", "/v1/gateway/explain", {"url": "http://shop.cart/"})
     assert explained["service"] == "shop.cart"
     assert "only what you may read of services/" in explained["problems"][0]
-    assert "10.0.0.7" not in str(
-        rest(team, "POST", "/v1/gateway/explain", {"url": "http://news.test/"})
-    )
+    explained = rest(team, "POST", "/v1/gateway/explain", {"url": "http://news.test/"})
+    assert "10.0.0.7" not in str(explained)
+    assert explained["hidden"] == ["blog.web"]
+    assert "503" not in str(explained)
 
 
 def test_user_with_some_routes_lists_those_but_cannot_explain(team: Site) -> None:

@@ -23,12 +23,13 @@ from kvstore.member.rpc.rollouts.transactions import delete, put
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.member.rpc.rollouts.workers import EXITS, new_report
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.store.auth.authorize import read_coverage
+from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.file_access import WORKER_USERS_MAX
 from kvstore.types.reports import KEPT_FILE_LENGTH_MAX, KEPT_FILES_MAX
+from kvstore.types.teams import team_of
 
 REPORTS_PER_USER_MAX: Final = 20_000
 BURST_BYTES: Final = 32 * 1024 * 1024
@@ -340,12 +341,21 @@ class Reports:
             return []
 
     def _registration(self, named: str, instance: str, identity: Identity) -> str:
-        """Return the key that a report names, unless its health is hidden from the caller."""
+        """Return the key that a report names, unless its health is hidden from the caller.
+
+        A team reads all services, so it needs write permission for one that is not its own.
+        """
         if not named:
             return ""
         key = registration_key(named, instance)
-        readable = read_coverage(self._access.backend.machine.auth, identity)
-        return key if readable.covers(key.encode()) else ""
+        auth = self._access.backend.machine.auth
+        teams = auth.access(identity.user).teams
+        if identity.is_service and (team := auth.team_of(identity.name)):
+            teams += (team,)
+        is_foreign = bool(teams) and not team_of(named, teams)
+        if is_foreign and not write_coverage(auth, identity).covers(key.encode()):
+            return ""
+        return key if read_coverage(auth, identity).covers(key.encode()) else ""
 
     async def _check_count(self, user: str) -> None:
         prefix = reports_of(user)

@@ -82,8 +82,9 @@ async def populate(host: Host, root: CallContext, team: str, lead: CallContext) 
     shared = f"{{service: {team}.web, host: www.test, path: /{team}/*, allow: anyone}}"
     await host.put(f"gateway/routes/{team}.www".encode(), shared.encode(), caller=root)
     await host.call("lease_grant", t.LeaseGrantRequest(3600, LEASES[team]), lead)
-    instance = f'{{"address": "{address}", "zone": "{text}"}}'.encode()
-    await host.put(f"services/{team}.web/1".encode(), instance, lease=LEASES[team], caller=lead)
+    # Every team may read the registrations too.
+    instance, caller = f'{{"address": "{address}"}}'.encode(), replace(lead, message="")
+    await host.put(f"services/{team}.web/1".encode(), instance, lease=LEASES[team], caller=caller)
     policy = t.Policy(layer, f'{{"description": "{text}"}}', keep_versions=5)
     await host.call("policy_set", t.PolicySetRequest(policy), lead)
     reporter = t.Reporter([layer], f"{team}.web", "first")
