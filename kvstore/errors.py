@@ -310,6 +310,8 @@ class ErrorKind(enum.Enum):
         "kvstore: the change has a side effect on access",
     )
     NO_SUCH_KEY = (Code.NOT_FOUND, "there is no such key")
+    INVALID_DEFINITION = (Code.INVALID_ARGUMENT, "kvstore: invalid service definition")
+    UNDEFINED_SERVICE = (Code.FAILED_PRECONDITION, "kvstore: undefined service")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")

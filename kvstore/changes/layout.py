@@ -17,6 +17,13 @@ _LOCAL: Final = b"-local/"
 _SECRETS: Final = b"secrets/"
 
 TOP_FOLDERS: Final = (b"config/", _SECRETS)
+BASE_LAYER: Final = "config/base/"
+"""The values that all services share."""
+
+
+def own_layers(service: str) -> tuple[str, str, str]:
+    """Return the layers of a service's configuration, own values and secrets, in that order."""
+    return f"config/{service}/", f"config/{service}-local/", f"secrets/{service}/"
 
 
 def config_of_secrets(prefix: bytes) -> bytes:

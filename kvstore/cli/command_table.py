@@ -74,7 +74,10 @@ SECTIONS: Final = {
         "elect": Entry("keys.lock:elect", "Campaign in election NAME with VALUE, until Ctrl-C."),
     },
     "Services": {
-        "service": Entry("services.service:service", "Register and discover service instances."),
+        "service": Entry(
+            "services.service:service",
+            "Define services, and register and discover their instances.",
+        ),
         "gateway": Entry("gateway.commands:gateway", "Run and manage the API gateway."),
         "agent": Entry(
             "services.agent:agent", "Serve configuration and Consul's HTTP API to local services."

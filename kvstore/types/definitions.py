@@ -5,15 +5,30 @@ A definition is an ordinary key, ``service-definitions/NAME``::
     {"layers": ["config/shop/", "hosts/{host}/"], "promoted": "config/shop/", "formats": ["json"]}
 """
 
+import re
 from typing import Final
 
 import msgspec
 
-from kvstore.errors import ConfigError
+from kvstore.errors import ConfigError, ErrorKind
+from kvstore.types.policy import SYSTEM_PREFIX
+from kvstore.types.reports import FILES_FORMAT, INSTANCE_PREFIX_BYTES_MAX, INSTANCE_PREFIXES_MAX
+from kvstore.util.quoting import command, escape_text
 
 DEFINITIONS: Final = b"service-definitions/"
 HOST: Final = "{host}"
 """In a layer, this stands for the name of each instance's machine."""
+FORMATS: Final = ("json", "yaml", "properties", "env", "dotenv", "dotnet", FILES_FORMAT)
+NAME_LENGTH_MAX: Final = 128
+DEFINITION_BYTES_MAX: Final = 64 * 1024
+
+_SEPARATORS: Final = ("", "_", "__")
+_NAME: Final = re.compile(rf"\w[\w.:-]{{0,{NAME_LENGTH_MAX - 1}}}", re.ASCII)
+"""The name of a service or a host. It has no slash, so it stays in its folder."""
+_NAME_RULE: Final = (
+    f"use up to {NAME_LENGTH_MAX} letters, digits and the characters _ . : -, and start with a "
+    "letter, a digit or _"
+)
 
 
 class Definition(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -43,10 +58,84 @@ class Definition(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
         optional = tuple(each for each in self.layers if each in self.optional or HOST in each)
         return Definition(optional).layers_on(host)
 
+    def folders(self) -> list[bytes]:
+        """Return, for each layer, the prefix that contains it on every host."""
+        return [each.partition(HOST)[0].encode() for each in self.layers]
+
+    def problem(self) -> str:
+        """Return why this is not a valid definition, or an empty string."""
+        if not 1 <= len(self.layers) <= INSTANCE_PREFIXES_MAX:
+            return f"expected 1 to {INSTANCE_PREFIXES_MAX} layers, got {len(self.layers)}"
+        for layer in self.layers:
+            if problem := _layer_problem(layer):
+                return f"the layer {_quoted(layer)} {problem}"
+            if self.layers.count(layer) > 1:
+                return f"the layer {_quoted(layer)} is listed twice"
+        if all(HOST in each for each in self.layers):
+            return f"every layer has {HOST}; add one that all instances read"
+        for layer in self.optional:
+            if layer not in self.layers:
+                return f"the optional layer {_quoted(layer)} is not one of the layers; list it too"
+        if self.promoted and (self.promoted not in self.layers or HOST in self.promoted):
+            return f"the promoted layer {_quoted(self.promoted)} must be a layer without {HOST}"
+        if not self.formats or not set(self.formats).issubset(FORMATS):
+            return f"the formats must be one or more of {', '.join(FORMATS)}"
+        if self.env_separator not in _SEPARATORS:
+            return "env_separator must be _ or __"
+        return ""
+
+
+def _layer_problem(layer: str) -> str:
+    folder, host, rest = layer.partition(HOST)
+    if not layer.isprintable() or not 1 <= len(layer.encode()) <= INSTANCE_PREFIX_BYTES_MAX:
+        return f"must be printable text of 1 to {INSTANCE_PREFIX_BYTES_MAX} bytes"
+    # Otherwise, shop would match shopping/, and the host web1 would match web10/.
+    if layer[-1].isalnum() or not layer[-1].isascii() or (host and not layer.endswith("/")):
+        return "must end with a slash"
+    if "{" in folder + rest or "}" in folder + rest:
+        return f"may have only one placeholder, which is {HOST}"
+    if host and "/" not in folder:
+        return f"must have {HOST} inside a folder, as in hosts/{HOST}/"
+    if layer.encode().startswith(SYSTEM_PREFIX):
+        return "is reserved"
+    return ""
+
+
+def _quoted(text: str) -> str:
+    return f"'{escape_text(text[:INSTANCE_PREFIX_BYTES_MAX])}'"
+
+
+def service_name_problem(name: str) -> str:
+    """Return why a service of this name cannot have a definition, or an empty string."""
+    return "" if _NAME.fullmatch(name) else f"invalid service name {_quoted(name)}; {_NAME_RULE}"
+
+
+def host_problem(host: str) -> str:
+    """Return why this cannot replace ``HOST``, or an empty string. An empty host is none."""
+    is_valid = not host or _NAME.fullmatch(host)
+    return "" if is_valid else f"invalid host name {_quoted(host)}; {_NAME_RULE}"
+
 
 def definition_key(name: str) -> bytes:
     """Return the key of a service's definition."""
     return DEFINITIONS + name.encode()
+
+
+def checked_key(name: str) -> bytes:
+    """Return the key of the definition that a reader names.
+
+    Raises:
+        KvError: The name is invalid.
+    """
+    if problem := service_name_problem(name):
+        raise ErrorKind.INVALID_DEFINITION.detailed(problem)
+    return definition_key(name)
+
+
+def encode_definition(definition: Definition) -> bytes:
+    """Return the value to store, without the empty fields."""
+    fields = msgspec.structs.asdict(definition)
+    return msgspec.json.encode({name: value for name, value in fields.items() if value})
 
 
 def read_definition(value: bytes) -> Definition:
@@ -55,7 +144,38 @@ def read_definition(value: bytes) -> Definition:
     Raises:
         ConfigError: The value is not a valid definition.
     """
+    if len(value) > DEFINITION_BYTES_MAX:
+        raise ConfigError(f"invalid service definition: it exceeds {DEFINITION_BYTES_MAX} bytes")
     try:
-        return msgspec.json.decode(value, type=Definition)
-    except msgspec.DecodeError as error:
-        raise ConfigError(f"invalid service definition: {error}") from None
+        definition = msgspec.json.decode(value, type=Definition)
+    except (ValueError, RecursionError) as error:
+        problem = escape_text(str(error)[:INSTANCE_PREFIX_BYTES_MAX])
+    else:
+        if not (problem := definition.problem()):
+            return definition
+    raise ConfigError(f"invalid service definition: {problem}")
+
+
+def stored_definition(name: str, value: bytes | None) -> Definition:
+    """Parse the definition that a reader has asked for. None is a missing key.
+
+    Raises:
+        KvError: UNDEFINED_SERVICE, with the command that defines it.
+    """
+    add = command("kvstore", "service", "add", name)
+    if value is None:
+        problem = f"{name}; check the spelling, or define it: {add}"
+    else:
+        try:
+            return read_definition(value)
+        except ConfigError as error:
+            problem = f"{name} has an {error}; define it again: {add} --replace"
+    raise ErrorKind.UNDEFINED_SERVICE.detailed(problem)
+
+
+def denied_hint(name: str) -> str:
+    """Return the advice for a reader that may not read a service's definition."""
+    return (
+        f"reading service {name} needs read permission on {definition_key(name).decode()}; "
+        f"{command('kvstore', 'token', 'create', 'NAME', '--service', name)} grants it"
+    )

@@ -66,7 +66,7 @@ UNRELATED = _callers(
     compaction, defrag, repair-times, upgrade finalize, upgrade status, downgrade cancel,
     downgrade enable, downgrade validate, snapshot restore, snapshot save, snapshot status,
     backup, recover, import, make-mirror, version, options, completion, help,
-    service deregister
+    service deregister, service add
     """,
     """
     GET /v1/kv/{key}, PUT /v1/kv/{key}, GET /v1/services, GET /v1/services/{service},
@@ -76,7 +76,7 @@ UNRELATED = _callers(
     DELETE /v1/policies/{prefix}, POST /v1/validate, GET /v1/config, PUT /v1/instances/{instance},
     DELETE /v1/instances/{instance}, GET /v1/rollouts/{prefix}, POST /v1/rollouts/{prefix},
     PATCH /v1/rollouts/{prefix}, GET /v1/readers/{prefix}, DELETE /v1/readers/{prefix},
-    GET /v1/revisions,
+    GET /v1/revisions, PUT /v1/service-definitions/{service},
     GET /v1/history/{prefix}, GET /v1/state/{prefix}, GET /v1/cluster, GET /v1/cluster/health,
     GET /v1/top, GET /v1/gateway/routes, POST /v1/gateway/explain, GET /v1/leases,
     GET /v1/leases/{lease}, GET /v1/tokens, POST /v1/tokens, PATCH /v1/tokens/{name},

@@ -46,6 +46,7 @@ EXAMPLES: Final = {
     "lease revoke": "kvstore lease revoke 5c1e7a90b3d2f401",
     "lock": "kvstore lock migrations -- ./migrate.sh",
     "elect": "kvstore elect scheduler host-1",
+    "service add": "kvstore service add shop --format yaml",
     "service register": "kvstore service register --name web --address 10.0.0.7:8080 -- ./server",
     "service list": "kvstore service list web",
     "service watch": "kvstore service watch web",

@@ -1,4 +1,4 @@
-"""``kvstore service``: register, drain, deregister, list and watch service instances."""
+"""``kvstore service``: define services, and register, drain, list and watch their instances."""
 
 import threading
 import time
@@ -19,6 +19,7 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import note_skipped
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.compare_and_swap import save
+from kvstore.cli.services.definitions import add, write_definitions
 from kvstore.cli.services.health import read_health
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
@@ -55,7 +56,10 @@ STATUS_SECONDS: Final = 1.0
 
 @click.group(cls=ClientGroup)
 def service() -> None:
-    """Register and discover service instances."""
+    """Define services, and register and discover their instances."""
+
+
+service.add_command(add)
 
 
 @service.command(forms=("simple",), plain_after=1)
@@ -351,10 +355,16 @@ _passing: Final = click.option(
 
 @service.command("list", forms=("simple", "json", "table"))
 @_passing
+@click.option("--definitions", is_flag=True, help="List the services' layers and formats instead.")
 @click.argument("name", required=False)
 @client_command
-def list_(client: Client, name: str | None, *, passing: bool) -> None:
+def list_(client: Client, name: str | None, *, passing: bool, definitions: bool) -> None:
     """List the instances of service NAME with their statuses, or the services you may read."""
+    if definitions:
+        if passing:
+            raise click.UsageError("--passing selects instances; omit it or --definitions")
+        write_definitions(client, name)
+        return
     prefix = _prefix(name, is_required=passing)
     if name is None:
         write_services(*_permitted_instances(client), read_health(client, prefix))

@@ -11,6 +11,7 @@ from kvstore.member.api.rest.access import RestAccess
 from kvstore.member.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.member.api.rest.cluster import RestCluster
 from kvstore.member.api.rest.credentials import RestCredentials
+from kvstore.member.api.rest.definitions import RestDefinitions
 from kvstore.member.api.rest.document_reads import RestDocumentReads
 from kvstore.member.api.rest.document_writes import RestDocumentWrites
 from kvstore.member.api.rest.gateway import RestGateway
@@ -47,6 +48,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestTxn,
     RestServices,
     RestServiceStates,
+    RestDefinitions,
     RestPolicies,
     RestDocumentReads,
     RestRollouts,

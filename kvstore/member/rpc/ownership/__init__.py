@@ -3,4 +3,6 @@
 The rules are in ``kvstore/routes/ownership/``. They need the gateway's parsers, so the state
 machine does not apply them. The member that receives a write catches up, checks the write against
 its own state, and then proposes it. Two concurrent writes can therefore claim one free host.
+
+``definitions.py`` has the rules for the definitions of services, which are checked in the same way.
 """

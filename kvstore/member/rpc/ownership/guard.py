@@ -10,6 +10,11 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
 from kvstore.member.rpc.ownership.addresses import AddressIndex, service_of
+from kvstore.member.rpc.ownership.definitions import (
+    check_readable,
+    check_unprotected,
+    checked_definition,
+)
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.routes.ownership.instances import canonical_address, is_alias
@@ -20,6 +25,7 @@ from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.cycles import copy_of
@@ -28,7 +34,7 @@ from kvstore.util.quoting import escape_bytes
 if TYPE_CHECKING:
     from kvstore.member.rpc.ownership.documents import DocumentCheck
 
-GUARDED: Final = (SERVICES, ROUTES, CONSUMERS)
+GUARDED: Final = (SERVICES, ROUTES, CONSUMERS, DEFINITIONS)
 """Writes outside these prefixes need no check."""
 PARSE_SECONDS_MAX: Final = 10.0
 
@@ -36,7 +42,7 @@ type Operation = t.PutRequest | t.DeleteRangeRequest
 
 
 class OwnershipGuard:
-    """Rejects the routes, consumers and instances that would affect another team's."""
+    """Rejects the routes, consumers, instances and definitions that reach beyond their writer."""
 
     def __init__(self, access: SystemAccess, workers: Workers, tasks: Tasks) -> None:
         self._access = access
@@ -83,6 +89,10 @@ class OwnershipGuard:
         Raises:
             KvError: A write would be rejected, or the check failed.
         """
+        # Root's plain writes stay literal, but its planned definitions must be valid too.
+        for each in operations:
+            if isinstance(each, t.PutRequest) and each.key.startswith(DEFINITIONS):
+                checked_definition(each)
         if operations := self._to_check(operations, identity):
             await self._check_in_time(operations, caller, identity)
 
@@ -98,7 +108,10 @@ class OwnershipGuard:
     def _has_rule(self, operation: Operation, write: Coverage) -> bool:
         key = operation.key
         if isinstance(operation, t.DeleteRangeRequest):
-            return write.covers(key, operation.range_end) and any(_deleted(operation, write))
+            has_rule = any(_deleted(operation, write)) or bool(_part(operation, DEFINITIONS))
+            return has_rule and write.covers(key, operation.range_end)
+        if key.startswith(DEFINITIONS):
+            return write.covers_key(key)
         if not key.startswith(SERVICES):
             prefix = ROUTES if key.startswith(ROUTES) else CONSUMERS
             return write.covers_key(key) and not _covers_prefix(write, prefix)
@@ -129,6 +142,8 @@ class OwnershipGuard:
         self, operations: list[Operation], caller: CallContext, identity: Identity
     ) -> None:
         await self._access.catch_up(caller)
+        for each in operations:
+            await self._check_definitions(each, identity)
         async with self._updating:
             await self._access.sliced(partial(self._addresses.update, self._access.store))
         auth = self._backend.machine.auth
@@ -136,15 +151,32 @@ class OwnershipGuard:
         writer = Writer(write.covers, auth.teams())
         documents: list[Operation] = []
         for each in operations:
-            if isinstance(each, t.PutRequest) and each.key.startswith(SERVICES):
+            if isinstance(each, t.DeleteRangeRequest):
+                if any(_deleted(each, write)):
+                    documents.append(each)
+            elif each.key.startswith(SERVICES):
                 self._check_instance(each, writer, write)
                 service = service_of(each.key)
                 if writer.is_domain_name(service) and service not in self._addresses.services():
                     documents.append(each)
-            else:
+            elif not each.key.startswith(DEFINITIONS):
                 documents.append(each)
         if documents:
             await self._check_documents(documents, writer, write, identity)
+
+    async def _check_definitions(self, operation: Operation, identity: Identity) -> None:
+        machine, new = self._backend.machine, None
+        access = machine.auth.access(identity.user)
+        if isinstance(operation, t.DeleteRangeRequest):
+            keys = _part(operation, DEFINITIONS)
+        elif operation.key.startswith(DEFINITIONS) and (new := checked_definition(operation)):
+            check_readable(operation.key, new, access)
+            keys = operation.key, b""
+        else:
+            return
+        if keys and machine.policies.requires_rollouts:
+            for key, stored in (await self._values(*keys)).items():
+                check_unprotected(key, stored, new, machine.policies, access)
 
     def _check_instance(self, put: t.PutRequest, writer: Writer, write: Coverage) -> None:
         address = canonical_address(put.key, put.value)
@@ -227,12 +259,16 @@ def may_be_guarded(operation: Operation) -> bool:
 
 def _deleted(delete: t.DeleteRangeRequest, write: Coverage) -> Iterator[tuple[bytes, bytes]]:
     """Yield a deletion's ranges of routes and of consumers, unless the user may write all."""
-    end = upper_bound(delete.key, delete.range_end)
     for prefix in (ROUTES, CONSUMERS):
-        limit = prefix_end(prefix)
-        low, high = max(delete.key, prefix), min(end or limit, limit)
-        if low < high and not _covers_prefix(write, prefix):
-            yield low, high
+        if (part := _part(delete, prefix)) and not _covers_prefix(write, prefix):
+            yield part
+
+
+def _part(delete: t.DeleteRangeRequest, prefix: bytes) -> tuple[bytes, bytes] | None:
+    """Return the range that a deletion has under a prefix, if any."""
+    end, limit = upper_bound(delete.key, delete.range_end), prefix_end(prefix)
+    low, high = max(delete.key, prefix), min(end or limit, limit)
+    return (low, high) if low < high else None
 
 
 def _covers_prefix(write: Coverage, prefix: bytes) -> bool:

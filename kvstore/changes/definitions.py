@@ -1,0 +1,171 @@
+"""Turns the options of ``service add`` into one change: the definition, and its layers' marks."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.changes.checks.empty_layers import MARKERS_MAX
+from kvstore.changes.layout import BASE_LAYER, own_layers
+from kvstore.changes.permissions import forbidden_keys
+from kvstore.changes.send import Send
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.required_layers import has_keys
+from kvstore.documents.variable_names import SEPARATOR
+from kvstore.errors import Code, ConfigError, ErrorKind, KvError
+from kvstore.types import calls
+from kvstore.types.definitions import (
+    HOST,
+    Definition,
+    definition_key,
+    encode_definition,
+    read_definition,
+    service_name_problem,
+)
+from kvstore.types.prefixes import prefix_end
+from kvstore.util.quoting import command, some_of
+
+_REPLACE: Final = "--replace ('replace' in the API)"
+
+
+class DefinitionOptions(NamedTuple):
+    """The parts of a definition that its writer names. The others stay as they are stored.
+
+    Attributes:
+        layers: All layers in order, including the stored ones.
+        optional: More layers that may have no keys.
+        formats: More formats.
+        promoted: The promoted layer, or an empty string for none.
+        replaces: Ignore the stored definition.
+    """
+
+    layers: Sequence[str] = ()
+    optional: Sequence[str] = ()
+    formats: Sequence[str] = ()
+    promoted: str | None = None
+    env_separator: str | None = None
+    replaces: bool = False
+
+
+class DefinitionPlan(NamedTuple):
+    """A definition, and the change that stores it.
+
+    Attributes:
+        marked: The layers that the change marks as empty on purpose.
+        batch: The writes, which require the stored definition to be unchanged.
+    """
+
+    definition: Definition
+    is_new: bool
+    marked: list[str]
+    warnings: list[str]
+    batch: t.BatchRequest
+
+
+async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> DefinitionPlan:
+    """Combine the options with the stored definition, or else with the standard layout.
+
+    Raises:
+        KvError: The result is invalid or lacks a stored layer, or the caller may not read a layer.
+    """
+    if problem := service_name_problem(name):
+        raise ErrorKind.INVALID_DEFINITION.detailed(problem)
+    key = definition_key(name)
+    record = next(iter((await send(calls.RANGE, t.RangeRequest(key))).kvs), None)
+    stored = None if record is None or options.replaces else _stored(name, record.value)
+    definition = _combined(name, stored, options)
+    if problem := definition.problem():
+        raise ErrorKind.INVALID_DEFINITION.detailed(problem)
+
+    required = [it for it in definition.layers if it not in definition.optional and HOST not in it]
+    empty = [layer for layer in required if await _is_empty(send, layer)]
+    if stored is None and not options.layers and BASE_LAYER in empty:
+        empty.remove(BASE_LAYER)
+        definition = replace(definition, optional=(BASE_LAYER, *definition.optional))
+    # A layer that has lost its keys must stay an error.
+    known = () if stored is None else stored.layers
+    own = [it.encode() for it in empty if it in own_layers(name) and it not in known]
+    forbidden = await forbidden_keys(send, own)
+    marks = [layer for layer in own if layer not in forbidden]
+    warnings = [_empty_warning(layer) for layer in empty if layer.encode() not in marks]
+
+    puts = [t.PutRequest(layer) for layer in marks]
+    value = encode_definition(definition)
+    if record is None or record.value != value:
+        puts.append(t.PutRequest(key, value))
+    versions = {key: record.mod_revision if record else 0} | dict.fromkeys(marks, 0)
+    batch = t.BatchRequest(
+        [t.Compare(target=t.CompareTarget.MOD, key=k, mod_revision=v) for k, v in versions.items()],
+        [t.RequestOp(request_put=put) for put in puts],
+    )
+    marked = [layer.decode() for layer in marks]
+    return DefinitionPlan(definition, record is None, marked, warnings, batch)
+
+
+def check_stored(name: str, response: t.ChangeResponse) -> None:
+    """Raise an error if another write came between a plan and its change."""
+    if response.result is not None and not response.result.succeeded:
+        message = f"service {name} was changed concurrently, so nothing was written; try again"
+        raise KvError(Code.ABORTED, message)
+
+
+def _stored(name: str, value: bytes) -> Definition:
+    try:
+        return read_definition(value)
+    except ConfigError as error:
+        message = f"service {name} has an {error}; overwrite it with {_REPLACE}"
+        raise KvError(Code.FAILED_PRECONDITION, message) from None
+
+
+def _combined(name: str, stored: Definition | None, options: DefinitionOptions) -> Definition:
+    own = own_layers(name)
+    layers = tuple(map(_completed, options.layers))
+    if stored is None:
+        layers = layers or (BASE_LAYER, *own)
+        formats = () if options.formats else Definition(layers).formats
+        stored = Definition(layers, promoted=own[0] if own[0] in layers else "", formats=formats)
+    elif layers and (dropped := [each for each in stored.layers if each not in layers]):
+        raise KvError(
+            Code.FAILED_PRECONDITION,
+            f"service {name} also reads {some_of(dropped)}; list all of its layers, or define it "
+            f"from scratch with {_REPLACE}",
+        )
+    separator = stored.env_separator if options.env_separator is None else options.env_separator
+    return Definition(
+        layers or stored.layers,
+        tuple(dict.fromkeys([*stored.optional, *map(_completed, options.optional)])),
+        stored.promoted if options.promoted is None else _completed(options.promoted),
+        tuple(dict.fromkeys([*stored.formats, *options.formats])),
+        "" if separator == SEPARATOR else separator,
+    )
+
+
+def _completed(layer: str) -> str:
+    if layer.endswith(HOST):
+        return layer + "/"
+    return completed_prefix(layer.encode(errors="surrogatepass")).decode(errors="surrogatepass")
+
+
+async def _is_empty(send: Send, layer: str) -> bool:
+    prefix = layer.encode()
+    try:
+        # One key nearly always decides, and values may be large.
+        for limit in (1, MARKERS_MAX):
+            page = await send(calls.RANGE, t.RangeRequest(prefix, prefix_end(prefix), limit))
+            if has_keys((each.key.removeprefix(prefix), each.value) for each in page.kvs):
+                return False
+            if not page.more:
+                return True
+    except KvError as error:
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            error.hint = f"the writer of a definition must be able to read its layer {layer}"
+        raise
+    return False
+
+
+def _empty_warning(layer: str) -> str:
+    return (
+        f"{layer} has no keys, so instances cannot start; store its keys, make it optional, or "
+        f"mark it as empty on purpose: {command('kvstore', 'put', layer, '')}"
+    )
