@@ -294,7 +294,7 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         stack.push_async_callback(keeper.close)
         tokens = partial(_known_tokens, settings, default_token, members, cluster)
         stack.callback(asyncio.create_task(MemberChecks(members, tokens).run()).cancel)
-        config = ConfigEndpoints(members, keeper, default_token)
+        config = ConfigEndpoints(members, keeper, default_token, settings.node.name)
         indexes = Indexes(directory.take_indexes())
         stack.callback(directory.save_indexes, indexes.results)
         registry = Registry(cluster, settings.node, directory)

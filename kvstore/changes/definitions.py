@@ -18,10 +18,9 @@ from kvstore.types import calls
 from kvstore.types.definitions import (
     HOST,
     Definition,
-    definition_key,
+    checked_key,
     encode_definition,
     read_definition,
-    service_name_problem,
 )
 from kvstore.types.prefixes import prefix_end
 from kvstore.util.quoting import command, some_of
@@ -69,9 +68,7 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     Raises:
         KvError: The result is invalid or lacks a stored layer, or the caller may not read a layer.
     """
-    if problem := service_name_problem(name):
-        raise ErrorKind.INVALID_DEFINITION.detailed(problem)
-    key = definition_key(name)
+    key = checked_key(name)
     record = next(iter((await send(calls.RANGE, t.RangeRequest(key))).kvs), None)
     stored = None if record is None or options.replaces else _stored(name, record.value)
     definition = _combined(name, stored, options)
@@ -107,7 +104,7 @@ def check_stored(name: str, response: t.ChangeResponse) -> None:
     """Raise an error if another write came between a plan and its change."""
     if response.result is not None and not response.result.succeeded:
         message = f"service {name} was changed concurrently, so nothing was written; try again"
-        raise KvError(Code.ABORTED, message)
+        raise ErrorKind.CONTENDED.detailed(message)
 
 
 def _stored(name: str, value: bytes) -> Definition:

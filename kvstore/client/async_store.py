@@ -384,6 +384,7 @@ class AsyncStore(AsyncScope):
         on_status: OnStatus | None = None,
         cache: str | os.PathLike[str] | None = None,
         service: str = "",
+        host: str | None = None,
     ) -> AsyncLiveSettings[T]:
         """Return live, typed settings, loaded by ``async with``. ``on_change`` may be async."""
         return AsyncLiveSettings(
@@ -397,6 +398,7 @@ class AsyncStore(AsyncScope):
             cache=cache,
             service=service,
             optional=optional,
+            host=host,
         )
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> AsyncLease:

@@ -9,6 +9,7 @@ from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
 
 from kvstore.client.factory import connect
 from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.definitions import resolve_service
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model
@@ -29,6 +30,8 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
         settings_cls: The settings class.
         prefixes: The layers. Later ones override earlier ones.
         optional: The prefixes that may have no keys.
+        service: Read the layers in this service's definition, instead of ``prefixes``.
+        host: Replaces ``{host}`` in those layers. Defaults to this machine's name.
         db: The client. Defaults to ``kvstore.connect()``.
     """
 
@@ -37,10 +40,15 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
         settings_cls: type[BaseSettings],
         *prefixes: Data,
         optional: Sequence[Data] = (),
+        service: str = "",
+        host: str | None = None,
         db: Store | None = None,
     ) -> None:
         super().__init__(settings_cls)
-        self._layers = Layers(prefixes, optional)
+        if (service and prefixes) or (host is not None and not service):
+            raise ValueError("pass either prefixes, or service and optionally host")
+        self._layers = Layers(prefixes, () if service else optional)
+        self._service, self._host, self._optional = service, host, optional
         self._db = db
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
@@ -71,6 +79,9 @@ class KvstoreSettingsSource(PydanticBaseSettingsSource):
             raise SettingsError(view.revision, view.redact(str(error))) from None
 
     async def _read(self, db: Store) -> ConfigView:
+        if self._service:
+            defined = await resolve_service(db.transport, self._service, self._host)
+            self._layers = Layers.of(defined, self._optional)
         feed = BaseConfigFeed(db.transport, self._layers.prefixes)
         await feed.open()
         try:

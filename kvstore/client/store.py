@@ -606,6 +606,7 @@ class Store(BlockingScope):
         on_status: OnStatus | None = None,
         cache: str | os.PathLike[str] | None = None,
         service: str = "",
+        host: str | None = None,
     ) -> LiveSettings[T]:
         """Return typed settings that are built from layered prefixes and stay up to date.
 
@@ -614,7 +615,8 @@ class Store(BlockingScope):
         Args:
             model: A pydantic model, a dataclass or a ``msgspec.Struct``. The key ``db/port`` sets
                 the field ``db.port``.
-            prefixes: The layers. Later ones override earlier ones, field by field.
+            prefixes: The layers. Later ones override earlier ones, field by field. Without any,
+                they are those in the definition of ``service``.
             optional: The prefixes that may have no keys. Every other one must have some.
             instance: A name that is unique among running processes. With it, this process reports
                 each result and takes part in rollouts.
@@ -625,15 +627,17 @@ class Store(BlockingScope):
                 resume.
             cache: A file for the last accepted values. The settings start from it if the cluster
                 is unavailable or its values do not fit the model, but not if access is denied.
-            service: This process's registration, by which rollouts judge its health and traffic:
-                ``SERVICE/INSTANCE``, or ``SERVICE`` if it is registered under the same name.
+            service: The service that this process is an instance of. Rollouts judge its health and
+                traffic by its registration; write ``SERVICE/INSTANCE`` if that has another name.
+            host: Replaces ``{host}`` in the definition's layers. Defaults to this machine's name.
 
         Raises:
             SettingsError: A layer has no keys or the values do not fit the model, and the cache
                 has no values that do.
+            KvError: The service has no definition, or the keys cannot be read.
 
         Examples:
-            >>> with db.settings(Shop, "config/base/", "config/shop/") as settings:
+            >>> with db.settings(Shop, service="shop") as settings:
             ...     print(settings.value.limits.rps)
         """
         return LiveSettings(
@@ -647,6 +651,7 @@ class Store(BlockingScope):
             cache=cache,
             service=service,
             optional=optional,
+            host=host,
         ).opened()
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> Lease:

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.errors import ConfigError, ErrorKind
+from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types.policy import SYSTEM_PREFIX
 from kvstore.types.reports import FILES_FORMAT, INSTANCE_PREFIX_BYTES_MAX, INSTANCE_PREFIXES_MAX
 from kvstore.util.quoting import command, escape_text
@@ -22,6 +22,7 @@ FORMATS: Final = ("json", "yaml", "properties", "env", "dotenv", "dotnet", FILES
 NAME_LENGTH_MAX: Final = 128
 DEFINITION_BYTES_MAX: Final = 64 * 1024
 
+_VARIABLE_FORMATS: Final = ("env", "dotenv")
 _SEPARATORS: Final = ("", "_", "__")
 _NAME: Final = re.compile(rf"\w[\w.:-]{{0,{NAME_LENGTH_MAX - 1}}}", re.ASCII)
 """The name of a service or a host. It has no slash, so it stays in its folder."""
@@ -57,6 +58,15 @@ class Definition(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
         """Return those of ``layers_on`` that may have no keys."""
         optional = tuple(each for each in self.layers if each in self.optional or HOST in each)
         return Definition(optional).layers_on(host)
+
+    @property
+    def has_host_layers(self) -> bool:
+        """Whether the layers depend on an instance's machine."""
+        return any(HOST in each for each in self.layers)
+
+    def separator_of(self, format_name: str) -> str:
+        """Return ``env_separator`` for a format of variables, and an empty string for others."""
+        return self.env_separator if format_name in _VARIABLE_FORMATS else ""
 
     def folders(self) -> list[bytes]:
         """Return, for each layer, the prefix that contains it on every host."""
@@ -110,10 +120,15 @@ def service_name_problem(name: str) -> str:
     return "" if _NAME.fullmatch(name) else f"invalid service name {_quoted(name)}; {_NAME_RULE}"
 
 
-def host_problem(host: str) -> str:
-    """Return why this cannot replace ``HOST``, or an empty string. An empty host is none."""
-    is_valid = not host or _NAME.fullmatch(host)
-    return "" if is_valid else f"invalid host name {_quoted(host)}; {_NAME_RULE}"
+def checked_host(host: str) -> str:
+    """Return a name that can replace ``HOST``. An empty one omits the layers that need it.
+
+    Raises:
+        KvError: The name is invalid.
+    """
+    if host and not _NAME.fullmatch(host):
+        raise KvError(Code.INVALID_ARGUMENT, f"invalid host name {_quoted(host)}; {_NAME_RULE}")
+    return host
 
 
 def definition_key(name: str) -> bytes:
@@ -128,7 +143,7 @@ def checked_key(name: str) -> bytes:
         KvError: The name is invalid.
     """
     if problem := service_name_problem(name):
-        raise ErrorKind.INVALID_DEFINITION.detailed(problem)
+        raise KvError(Code.INVALID_ARGUMENT, problem)
     return definition_key(name)
 
 
@@ -179,3 +194,9 @@ def denied_hint(name: str) -> str:
         f"reading service {name} needs read permission on {definition_key(name).decode()}; "
         f"{command('kvstore', 'token', 'create', 'NAME', '--service', name)} grants it"
     )
+
+
+def optional_advice(name: str) -> str:
+    """Return the end of "If a layer may be empty, add", with ``{word}`` for the layer."""
+    add = command("kvstore", "service", "add", name, "--optional")
+    return f"it to the optional ones with `{add} {{word}}`"

@@ -60,6 +60,8 @@ class Subject(NamedTuple):
         is_second: Whether the URL may lack layers. In a copy from 0.13.0, it names none.
         optional: The sorted prefixes that may have no keys. Each set has its own copy, because
             that may lose a layer that another URL requires.
+        service: If the URL names a service, the key of its definition and the URL's other
+            choices. They alone identify the copy, so it is found without reading the definition.
     """
 
     token: str
@@ -67,11 +69,14 @@ class Subject(NamedTuple):
     format: str
     is_second: bool = False
     optional: tuple[str, ...] = ()
+    service: tuple[str, ...] = ()
 
     def file_name(self) -> str:
         """Return the name of the copy's file, which reveals none of the fields."""
         kind = [self.format, "second", *self.optional] if self.is_second else self.format
-        parts = [_name_part(self.token, part) for part in ("token", self.prefixes, kind)]
+        # A denied read of the definition then covers the copy, as one of its prefixes would.
+        names = (self.service[:1], self.service) if self.service else (self.prefixes, kind)
+        parts = [_name_part(self.token, part) for part in ("token", *names)]
         return "-".join((*parts, str(expiry_of(self.token))))
 
     def __str__(self) -> str:
@@ -95,6 +100,7 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
         disputed_at: The Unix time since which the cluster has lacked the keys or the token, or 0.
         is_second: As in ``Subject``.
         optional: Likewise.
+        service: Likewise.
     """
 
     position: Position
@@ -104,6 +110,12 @@ class _Notes(msgspec.Struct, frozen=True, array_like=True, gc=False):
     disputed_at: int = 0
     is_second: bool = False
     optional: tuple[str, ...] = ()
+    service: tuple[str, ...] = ()
+
+    def subject(self, token: str) -> Subject:
+        """Return the request that the copy belongs to."""
+        prefixes = self.prefixes or []
+        return Subject(token, prefixes, self.format, self.is_second, self.optional, self.service)
 
 
 class _Payload(Document, frozen=True, gc=False):
@@ -210,11 +222,8 @@ class Copies:
         owner, sources = _Owner.of(token), []
         for name in self._names(owner):
             summary = None if self._is_expired(name) else self._summary(owner, name)
-            if summary is not None and (notes := summary.notes).prefixes is not None:
-                subject = Subject(
-                    token, notes.prefixes, notes.format, notes.is_second, notes.optional
-                )
-                sources.append(Source(subject, summary.etag))
+            if summary is not None and summary.notes.prefixes is not None:
+                sources.append(Source(summary.notes.subject(token), summary.etag))
         return sources
 
     def save(
@@ -244,6 +253,8 @@ class Copies:
             entry, notes = self._entries[name], old.notes
             if entry.saved_at >= sent_at and entry.revision > document.revision:
                 return
+            if is_refresh and subject.service and notes.subject(subject.token) != subject:
+                return  # A caller has read a newer definition since the refresh began.
             empty = document.empty_layers()
             if len(empty) == len(set(subject.prefixes)) and empty != old.empty_layers:
                 cause = f"{subject} has lost all of its keys"
@@ -346,8 +357,7 @@ class Copies:
             summary, content = self._summary(old, name), self._read(old, name)
             if summary is None or content is None or (notes := summary.notes).prefixes is None:
                 continue
-            subject = Subject(token, notes.prefixes, notes.format, notes.is_second, notes.optional)
-            new_name = subject.file_name()
+            new_name = notes.subject(token).file_name()
             if new_name not in self._entries:
                 self._write(new, new_name, content[0], notes, self._entries[name].confirmed_at)
             self._delete([name])
@@ -477,6 +487,7 @@ def _confirmed(notes: _Notes, subject: Subject, position: Position | None) -> _N
         subject.format,
         is_second=subject.is_second,
         optional=subject.optional,
+        service=subject.service,
     )
 
 

@@ -27,9 +27,11 @@ from kvstore.agent.config_url.members import (
     revision_of,
 )
 from kvstore.agent.config_url.read import CONFIG_PATH, READ_PARAMETERS, Read
+from kvstore.agent.config_url.service import definition_request
 from kvstore.agent.default_token import DefaultToken
 from kvstore.client.lowlevel import jittered
-from kvstore.errors import Code
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types.definitions import denied_hint
 from kvstore.types.event_stream import position_event
 from kvstore.util.durations import nanoseconds
 from kvstore.waiting import wait_done
@@ -51,7 +53,10 @@ _EVENTS: Final = "text/event-stream"
 class ConfigEndpoints:
     """Relays reads of configuration, reports and service discovery, and falls back to copies."""
 
-    def __init__(self, members: Members, keeper: CopyKeeper, default_token: DefaultToken) -> None:
+    def __init__(
+        self, members: Members, keeper: CopyKeeper, default_token: DefaultToken, node: str = ""
+    ) -> None:
+        self._node = node
         self._members = members
         self._keeper = keeper
         self._default_token = default_token
@@ -67,7 +72,10 @@ class ConfigEndpoints:
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Respond to a request for a path that ``serves`` accepts."""
-        read = Read(request, self._default_token)
+        try:
+            read = Read(request, self._default_token, self._node)
+        except KvError as error:
+            return _error(400, error.code, error.message, "Check the URL.")
         methods = _methods_of(request.rel_url.raw_path)
         if request.method not in methods:
             message = f"the agent supports only {' and '.join(methods)} on this path"
@@ -87,7 +95,8 @@ class ConfigEndpoints:
             if request.query.get("watch", "0") not in ("0", "false"):
                 return await self._watch(request, read)
             if seconds := _wait_seconds(request.query.get("wait", "")):
-                return _relayed(await self._poll(read, seconds), read)
+                poll = self._poll if read.service is None else self._poll_service
+                return _relayed(await poll(read, seconds), read)
             return await self._get(read)
         except UnavailableError as error:
             awaited = "the agent" if self._members.is_closed else "a majority of the members"
@@ -102,8 +111,50 @@ class ConfigEndpoints:
         write = read.upstream._replace(method=request.method, body=await request.read() or None)
         return _relayed(await self._keeper.send(read, write), read)
 
+    async def _resolve(self, read: Read) -> int | Reply:
+        """Give a request its service's layers. Return their revision, or else the error."""
+        if (service := read.service) is None:
+            return 0
+        read.unresolve()
+        request = definition_request(service.key, read.upstream.headers["Authorization"])
+        reply = await self._keeper.send(read, request)
+        try:
+            if reply.status == 403:
+                return _failed(
+                    reply, 403, ErrorKind.PERMISSION_DENIED.error(), denied_hint(service.name)
+                )
+            if reply.status not in (200, 404):
+                return reply
+            definition, revision = service.definition_in(reply)
+            read.resolve(definition)
+        except KvError as error:
+            status = 409 if ErrorKind.UNDEFINED_SERVICE.matches(error) else 400
+            return _failed(reply, status, error, error.message)
+        return revision
+
+    async def _fetch(self, read: Read) -> Reply:
+        resolved = await self._resolve(read)
+        if isinstance(resolved, Reply):
+            return resolved
+        return await self._keeper.fetch(read, read.upstream)
+
+    async def _poll_service(self, read: Read, seconds: float) -> Reply:
+        """Poll a service's layers. As on a member, newer layers end a poll on a revision."""
+        defined_at = await self._resolve(read)
+        if isinstance(defined_at, Reply):
+            return defined_at
+        if not read.revision:
+            return await self._poll(read, seconds)
+        if defined_at <= read.revision:
+            reply = await self._poll(read, seconds)
+            if (current := await self._resolve(read)) == defined_at:
+                return reply
+            if isinstance(current, Reply):
+                return current
+        return await self._keeper.fetch(read, read.without_position())
+
     async def _get(self, read: Read) -> web.Response:
-        fetch = asyncio.create_task(self._keeper.fetch(read, read.upstream))
+        fetch = asyncio.create_task(self._fetch(read))
         try:
             await wait_done([fetch], seconds=FALLBACK_SECONDS)
             # A stopping agent cannot reach the members, which may well have a newer document.
@@ -159,6 +210,8 @@ class ConfigEndpoints:
             headers={"Content-Type": _EVENTS, "Cache-Control": "no-store"}
         )
         try:
+            if isinstance(resolved := await self._resolve(read), Reply):
+                return _relayed(resolved, read)
             # A member opens a stream even without a quorum, so find one that can serve a read.
             reply = await self._keeper.send(read, _read_before_stream(request, read))
             if request.method == "HEAD" and reply.status == 200:
@@ -222,7 +275,7 @@ def _read_before_stream(request: web.Request, read: Read) -> Request:
             Request("HEAD", target, headers) if is_head else AUTH_STATUS._replace(headers=headers)
         )
     # An invalid request stays as it is, and gets the member's error.
-    if "format" in request.query and set(request.query) <= {"watch", "token", *READ_PARAMETERS}:
+    if "format" in request.query and read.names <= {"watch", "token", *READ_PARAMETERS}:
         target = re.sub(r"(?<=[?&])watch(=|=1|=true)?(?=&|$)", "", target, count=1)
     return Request("GET", target, headers)
 
@@ -232,6 +285,12 @@ def _wait_seconds(text: str) -> float:
     is_number = re.fullmatch(r"[0-9]{1,18}", text)
     seconds = int(text) if is_number else (nanoseconds(text) or 0) / 1e9
     return seconds if 0 < seconds <= WAIT_SECONDS_MAX else 0
+
+
+def _failed(reply: Reply, status: int, error: KvError, advice: str) -> Reply:
+    """Replace the response to a definition's read with the error that a member would return."""
+    body = error_body(error.code, error.message, advice, kind=error.kind)
+    return reply._replace(status=status, headers=[("Content-Type", "application/json")], body=body)
 
 
 def _has_reply(fetch: asyncio.Task[Reply]) -> bool:

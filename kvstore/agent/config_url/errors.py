@@ -11,12 +11,12 @@ class _Message(msgspec.Struct):
     message: str
 
 
-def error_body(code: Code, message: str, advice: str, title: str = "") -> bytes:
+def error_body(code: Code, message: str, advice: str, title: str = "", *, kind: str = "") -> bytes:
     """Encode an error. The title defaults to the name of the code."""
     title = title or code.name.replace("_", " ").capitalize()
     fields = {"error": message, "message": message, "code": int(code)}
     return msgspec.json.encode(
-        fields | {"kind": GENERAL_KINDS[code], "title": title, "detail": advice}
+        fields | {"kind": kind or GENERAL_KINDS[code], "title": title, "detail": advice}
     )
 
 

@@ -1,6 +1,7 @@
 """``kvstore render``: generate a file from a template or in a format, and keep it up to date."""
 
 import contextlib
+import math
 import os
 from functools import partial
 from pathlib import Path
@@ -11,10 +12,12 @@ import click
 from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
 from kvstore.cli.programs.options import (
+    check_host,
     feed_options,
     instance_name,
     layers_of,
     separated_format,
+    separator_of,
     separator_option,
 )
 from kvstore.client import Client
@@ -26,7 +29,7 @@ from kvstore.shared.runtime.file_checks import rereadable
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.destination import Destination
-from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, open_feed
+from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, open_feed, wait_for_service
 from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Instances, Renderer
 from kvstore.tools.programs.services import ServiceStatuses
@@ -40,13 +43,14 @@ lazy from kvstore.tools.programs.template import Template
 @click.argument(
     "paths", metavar="[TEMPLATE] DEST", nargs=-1, type=click.Path(readable=False, allow_dash=True)
 )
-@partial(feed_options, requires_prefix=False)
+@feed_options
 @click.option(
     "--service",
     default="",
     metavar="SERVICE[/INSTANCE]",
-    help="The registration of the program that reads DEST, so that rollouts judge its health and "
-    "traffic. INSTANCE defaults to --instance. This does not register the program.",
+    help="The service of the program that reads DEST. Without --prefix, its definition names the "
+    "layers. Rollouts judge the health and traffic of the registration INSTANCE, which defaults "
+    "to --instance. This does not register the program.",
 )
 @click.option(
     "--format",
@@ -98,6 +102,7 @@ def render(
     env_separator: str,
     prefixes: list[bytes],
     optional: tuple[str, ...],
+    host: str | None,
     instance: str | None,
     service: str,
     no_report: bool,
@@ -111,27 +116,42 @@ def render(
     The template calls key("db/host"), keys("db/") and service("web"). A missing key or a failed
     command rejects the change: the file keeps the previous keys, and still follows the services. A
     rejected change is retried. If DEST is -, the result is printed once. A template without keys
-    needs no --prefix.
+    needs neither --service nor --prefix.
     """
     queue_stderr()
     if len(paths) != (1 if format_name else 2):
         raise click.UsageError("expected TEMPLATE and DEST, or --format and only DEST")
-    _check_service(service, instance, no_report=no_report)
-    document_format = separated_format(format_name or "", env_separator)
+    separated_format(format_name or "", env_separator)
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
-    if not prefixes and (template is None or template.uses_keys):
-        raise click.UsageError("Missing option '--prefix', which --format, key() and keys() need.")
-    key_layers = layers_of(prefixes, optional)
+    uses_definition = not prefixes and (template is None or template.uses_keys)
+    if uses_definition and not service:
+        raise click.UsageError(
+            "Missing option '--service' or '--prefix', which --format, key() and keys() need."
+        )
+    check_host(host, uses_definition=uses_definition)
+    if not uses_definition:
+        _check_service(service, instance, no_report=no_report)
     follow_cluster(client, *([partial(_check_template, source)] if source else []))
     destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
     if dest != "-" and destination.undo_unchecked():
         log(f"warning: the last --check was interrupted; restored the previous {dest}")
+    once = once or dest == "-"
+    # The program can run on the existing file until the cluster is back.
+    may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
+    wait_seconds = 0 if once else START_SECONDS
+    defined = None
+    if uses_definition:
+        seconds = math.inf if may_retry else wait_seconds
+        defined = wait_for_service(client, service.partition("/")[0], host, seconds)
+    key_layers = layers_of(prefixes, optional, defined)
+    prefixes = key_layers.prefixes
+    separator = separator_of(defined, format_name or "", env_separator)
     services = _service_prefixes(template, len(prefixes))
     health = ServiceStatuses(client.transport, services)
     output = RenderOutput(
-        template or document_format,
+        template or separated_format(format_name or "", separator),
         None if dest == "-" else destination,
         key_layers,
         services,
@@ -142,12 +162,8 @@ def render(
     def write(view: ConfigView, instances: Instances) -> bool:
         return output.write(view, instances, is_rollback=renderer.is_rollback(view))
 
-    once = once or dest == "-"
-    if once:
+    if once or no_report:
         service = ""
-    # The program can run on the existing file until the cluster is back.
-    may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
-    wait_seconds = 0 if once else START_SECONDS
     record = _record(destination, prefixes, once=once, has_services=bool(services))
     # Signals are handled only in waits, so they cannot separate a replacement from its reload.
     process = ChildProcess(owns_descendants=False)

@@ -21,10 +21,12 @@ from kvstore.cli.common.global_options import (
     current_options,
 )
 from kvstore.cli.programs.options import (
+    check_host,
     feed_options,
     instance_name,
     layers_of,
     separated_format,
+    separator_of,
     separator_option,
 )
 from kvstore.cli.services.instance_options import TEXT, instance_options
@@ -34,6 +36,7 @@ from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.turns import Turns
 from kvstore.documents.output import FORMATS, VARIABLE_FORMATS
 from kvstore.documents.parsing.reader import format_of
+from kvstore.documents.variable_names import with_separator
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
@@ -42,7 +45,7 @@ from kvstore.tools.programs.access_monitor import AccessMonitor
 from kvstore.tools.programs.check_command import PLACEHOLDER
 from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 from kvstore.tools.programs.environment import flat_keys, variables_of
-from kvstore.tools.programs.feed import Feed, Rejected, log, open_feed
+from kvstore.tools.programs.feed import Feed, Rejected, log, open_feed, wait_for_service
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
@@ -123,7 +126,7 @@ class _SignalType(click.ParamType[int]):
     "--ready",
     metavar="URL|COMMAND",
     help="COMMAND has started once this http, https or tcp URL responds, or this shell command "
-    "succeeds.  [default: with --service, the address accepts connections]",
+    "succeeds.  [default: --address accepts connections]",
 )
 @click.option(
     "--ready-timeout",
@@ -177,10 +180,15 @@ class _SignalType(click.ParamType[int]):
     "--service",
     type=TEXT,
     metavar="NAME",
-    help="Register COMMAND as an instance of this service while it is ready, and drain it before "
-    "it stops. The options that follow describe the instance.",
+    help="The service that COMMAND is an instance of. Without --prefix, its definition names the "
+    "layers.",
 )
-@click.option("--address", type=TEXT, help="Address of the instance, as host:port.")
+@click.option(
+    "--address",
+    type=TEXT,
+    help="Register COMMAND at this host:port while it is ready, and drain it before it stops. The "
+    "options that follow describe the instance.",
+)
 @instance_options
 @click.argument("command", nargs=-1, required=True)
 @client_command
@@ -189,6 +197,7 @@ def run(
     *,
     prefixes: list[bytes],
     optional: tuple[str, ...],
+    host: str | None,
     instance: str | None,
     no_report: bool,
     file: str | None,
@@ -219,25 +228,16 @@ def run(
     options = RunOptions(
         **{field.name: settings.pop(field.name) for field in dataclasses.fields(RunOptions)}
     )
-    layers = layers_of(prefixes, optional)
-    files: DocumentFile | KeyFiles | None = None
-    if file is not None:
-        _check_file(file, directory, cache)
-        format_name = format_name or _format_of(file)
-        files = DocumentFile(
-            Path(file), prefixes, separated_format(format_name, env_separator), allow
-        )
-    elif format_name:
-        raise click.UsageError("--format requires --file, such as --file config.json")
-    elif directory is not None:
-        files = _key_files(directory, prefixes, env_separator, [cache, settings["ready_file"]])
-    if files is not None and (env_prefix or (allow and format_name not in VARIABLE_FORMATS)):
+    if not prefixes and service is None:
+        raise click.UsageError("Missing option '--service' or '--prefix'.")
+    check_host(host, uses_definition=not prefixes)
+    format_name = _output_format(file, directory, format_name, env_separator, cache)
+    has_files = bool(format_name)
+    if has_files and (env_prefix or (allow and format_name not in VARIABLE_FORMATS)):
         mode, option = "--file" if file else "--dir", "--env-prefix" if env_prefix else "--allow"
         raise click.UsageError(f"{mode} sets no variables; omit {option}")
-    _check_reloading(options, has_files=files is not None)
-    variables = partial(_variables, name_prefix=env_prefix, allowed=allow, separator=env_separator)
-    convert: Callable[[ConfigView], Values] = files.convert if files else variables
-    if service is not None or listen_probes is None:
+    _check_reloading(options, has_files=has_files)
+    if settings["address"] is not None or listen_probes is None:
         settings["min_drain"] = options.min_drain
     registrar = _registrar(client, service, instance, settings)
     readiness = _readiness(ready, registrar, is_required=listen_probes is not None)
@@ -245,41 +245,84 @@ def run(
     child = ChildProcess(
         stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
     )
-    with (
-        # Probes get a response even while the feed waits for the cluster.
-        _probes(listen_probes) as probes,
-        instance_name(instance, no_report=no_report) as name,
-        open_feed(
-            client,
-            prefixes,
-            name,
-            child,
-            cache=cache,
-            turns=turns,
-            format_name=FILES_FORMAT if directory else format_name or "",
-            with_rules=files is not None,
-        ) as feed,
-        _claimed(files, prefixes, feed, child) as access,
-        _start_file(cache, options) as start_file,
-    ):
-        view = feed.poll()
-        assert view is not None, "an open feed has a first view"
-        if file and view.rules is None:
-            log(f"warning: {cache} was saved without --file, so {file} lacks the schemas' types")
-        if files is not None:
-            files.folder.check_other_instance(partial(files.convert, view))
-        return Supervisor(
-            options,
-            feed,
-            partial(_with_all_layers, layers, convert),
-            child,
-            folder=None if files is None else files.folder,
-            access=access,
-            readiness=readiness,
-            registrar=registrar,
-            probes=probes,
-            start_file=start_file,
-        ).run(view)
+    # A registered instance is reported under the name of its registration.
+    worker_of = service if service and registrar is None and not no_report else ""
+    # Probes get a response even while this waits for the cluster.
+    with _probes(listen_probes) as probes:
+        defined = None if prefixes else wait_for_service(client, service or "", host, cache=cache)
+        layers = layers_of(prefixes, optional, defined)
+        prefixes = layers.prefixes
+        separator = separator_of(defined, format_name or "env", env_separator)
+        files: DocumentFile | KeyFiles | None = None
+        if file is not None:
+            files = DocumentFile(
+                Path(file), prefixes, with_separator(format_name, separator), allow
+            )
+        elif directory is not None:
+            files = _key_files(directory, prefixes, [cache, settings["ready_file"]])
+        variables = partial(_variables, name_prefix=env_prefix, allowed=allow, separator=separator)
+        convert: Callable[[ConfigView], Values] = files.convert if files else variables
+        with (
+            instance_name(instance, no_report=no_report) as name,
+            open_feed(
+                client,
+                prefixes,
+                name,
+                child,
+                cache=cache,
+                turns=turns,
+                service=worker_of,
+                format_name=format_name,
+                with_rules=has_files,
+                defined=defined,
+            ) as feed,
+            _claimed(files, prefixes, feed, child) as access,
+            _start_file(cache, options) as start_file,
+        ):
+            view = feed.poll()
+            assert view is not None, "an open feed has a first view"
+            if file and view.rules is None:
+                log(
+                    f"warning: {cache} was saved without --file, so {file} lacks the schemas' types"
+                )
+            if files is not None:
+                files.folder.check_other_instance(partial(files.convert, view))
+            return Supervisor(
+                options,
+                feed,
+                partial(_with_all_layers, layers, convert),
+                child,
+                folder=None if files is None else files.folder,
+                access=access,
+                readiness=readiness,
+                registrar=registrar,
+                service=worker_of,
+                probes=probes,
+                start_file=start_file,
+            ).run(view)
+
+
+def _output_format(
+    file: str | None,
+    directory: str | None,
+    format_name: str | None,
+    separator: str,
+    cache: str | None,
+) -> str:
+    """Check the options for files, and return their format. It is empty for variables."""
+    if file is not None:
+        _check_file(file, directory, cache)
+        format_name = format_name or _format_of(file)
+    elif format_name:
+        raise click.UsageError("--format requires --file, such as --file config.json")
+    elif directory is None:
+        return ""
+    elif directory in ("", "-"):
+        raise click.UsageError("--dir must name the folder that COMMAND reads, such as conf")
+    else:
+        format_name = FILES_FORMAT
+    separated_format(format_name, separator)
+    return format_name
 
 
 @contextlib.contextmanager
@@ -337,12 +380,9 @@ def _check_reloading(options: RunOptions, *, has_files: bool) -> None:
 
 
 def _key_files(
-    directory: str, prefixes: list[bytes], separator: str, own_files: list[str | Path | None]
+    directory: str, prefixes: list[bytes], own_files: list[str | Path | None]
 ) -> KeyFiles:
     """Return the files of ``--dir``. No key may replace this command's files or credentials."""
-    if directory in ("", "-"):
-        raise click.UsageError("--dir must name the folder that COMMAND reads, such as conf")
-    separated_format(FILES_FORMAT, separator)
     given = current_options()
     credentials = (given.config_path, given.token_file, given.cacert, given.cert, given.tls_key)
     protected = [str(each) for each in (*own_files, *credentials) if each]
@@ -396,15 +436,19 @@ def _format_of(file: str) -> str:
 def _registrar(
     client: Client, service: str | None, instance: str | None, options: dict[str, Any]
 ) -> Registrar | None:
-    if service is not None:
-        if options["address"] is None:
-            raise click.UsageError("--service requires --address, such as 10.0.0.7:8080")
+    """Return the registrar of a command that has an address. A worker has none."""
+    if service is not None and options["address"] is not None:
         return Registrar(client, service, instance=instance, log=log, **options)
+    if service is not None and (not service or "/" in service):
+        raise click.UsageError(
+            f"a service name must be non-empty and must not contain '/': {service!r}"
+        )
+    missing = "--service NAME" if service is None else "--address, such as 10.0.0.7:8080"
     context = click.get_current_context()
     for param in context.command.params:
         name = param.name or ""
         if name in options and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"{param.opts[0]} describes an instance; add --service NAME")
+            raise click.UsageError(f"{param.opts[0]} describes an instance; add {missing}")
     return None
 
 

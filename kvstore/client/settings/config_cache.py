@@ -16,6 +16,7 @@ from kvstore.atomic_file import keep_owner, replace_file
 from kvstore.client.models import quote_key
 from kvstore.client.settings.config_view import ConfigView
 from kvstore.client.settings.document_rules import DocumentRule
+from kvstore.types.definitions import Definition
 
 log = logging.getLogger("kvstore.client")
 
@@ -36,6 +37,8 @@ class _Content(msgspec.Struct, frozen=True, omit_defaults=True):
     layers: list[_Layer]
     secrets: list[bytes]
     rules: tuple[DocumentRule, ...] | None = None
+    service: str = ""
+    definition: Definition | None = None
 
 
 class _File(msgspec.Struct, frozen=True):
@@ -52,14 +55,29 @@ class CachedView(msgspec.Struct, frozen=True):
 
 
 class ConfigCache:
-    """A cache file, which several processes may share. Failures are logged, and never raised."""
+    """A cache file, which several processes may share. Failures are logged, and never raised.
 
-    def __init__(self, path: str | os.PathLike[str], prefixes: Sequence[bytes]) -> None:
+    Args:
+        path: The file.
+        prefixes: The layers. A file with other ones is ignored.
+        service: The name of the service whose definition has these layers, if any.
+        definition: That definition, which is saved with the values.
+    """
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        prefixes: Sequence[bytes],
+        service: str = "",
+        definition: Definition | None = None,
+    ) -> None:
         if not os.fspath(path):
             raise ValueError("the path of the cache file must not be empty")
         # Absolute, because the process may change its directory.
         self.path = Path(path).absolute()
         self._prefixes = list(prefixes)
+        self._service = service
+        self._definition = definition
         self._saved: ConfigView | None = None
         self._logged = ""
 
@@ -91,6 +109,14 @@ class ConfigCache:
         )
         saved_at = f"{content.saved_at:%Y-%m-%d %H:%M:%S} UTC"
         return CachedView(view, f"{self.path} (revision {view.revision}, saved {saved_at})")
+
+    def load_definition(self) -> Definition | None:
+        """Return the definition that the service last ran with. ``load`` reports any failure."""
+        try:
+            content = self._read_any()
+        except OSError, ValueError:
+            return None
+        return content.definition if content.service == self._service else None
 
     def save(self, view: ConfigView, newest_revision: int) -> None:
         """Store an accepted view, unless it has candidates or is already stored.
@@ -133,6 +159,12 @@ class ConfigCache:
             return False
 
     def _read(self) -> _Content:
+        content = self._read_any()
+        if (prefixes := [layer.prefix for layer in content.layers]) != self._prefixes:
+            raise ValueError(f"it is for other prefixes: {', '.join(map(quote_key, prefixes))}")
+        return content
+
+    def _read_any(self) -> _Content:
         _check_regular(self.path)
         _check_size(self.path.stat().st_size)
         try:
@@ -141,12 +173,9 @@ class ConfigCache:
                 raise ValueError(f"it has format {file.format}, and this version reads {FORMAT}")
             if zlib.crc32(file.content) != file.crc32:
                 raise ValueError("it is corrupt: the checksum does not match")
-            content = msgspec.json.decode(file.content, type=_Content)
+            return msgspec.json.decode(file.content, type=_Content)
         except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise ValueError("it is corrupt, or is not a cache file") from None
-        if (prefixes := [layer.prefix for layer in content.layers]) != self._prefixes:
-            raise ValueError(f"it is for other prefixes: {', '.join(map(quote_key, prefixes))}")
-        return content
 
     def _encode(self, view: ConfigView) -> bytes:
         layers = [
@@ -156,7 +185,14 @@ class ConfigCache:
         now = datetime.now(UTC).replace(microsecond=0)
         content = msgspec.json.encode(
             _Content(
-                f"{view.cluster_id:x}", view.revision, now, layers, sorted(view.secrets), view.rules
+                f"{view.cluster_id:x}",
+                view.revision,
+                now,
+                layers,
+                sorted(view.secrets),
+                view.rules,
+                self._service,
+                self._definition,
             )
         )
         return msgspec.json.encode(_File(FORMAT, zlib.crc32(content), msgspec.Raw(content))) + b"\n"

@@ -10,15 +10,17 @@ lazy import asyncio
 import kvstore.types as t
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.cache_thread import CacheThread
+from kvstore.client.settings.brief_read import read_briefly
 from kvstore.client.settings.config_cache import CachedView, ConfigCache
 from kvstore.client.settings.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.settings.config_view import ConfigView, ViewReader
+from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.settings.turns import Turns
 from kvstore.client.settings.workers import join_parent, join_program
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.order import PAUSE_SECONDS_MAX
-from kvstore.client.transport.retry import UnreachableError, is_access_denied
+from kvstore.client.transport.retry import is_access_denied
 from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
 from kvstore.client.watch.status import FollowStatus, OnStatus
@@ -31,9 +33,6 @@ __all__ = ["BaseConfigFeed", "ConfigFeed", "ConfigView"]
 
 REREAD_SECONDS: Final = 0.05
 """The pause before a plain read, so that a proxy that rejects long polls causes no busy loop."""
-START_SECONDS: Final = 2.5
-"""How long a program that has a fallback waits for the cluster, so that it starts within 5 s."""
-START_SLACK_SECONDS: Final = 0.25
 
 
 class BaseConfigFeed:
@@ -54,6 +53,7 @@ class BaseConfigFeed:
             and views and the cache then include the ``rules``.
         with_rules: Include the ``rules`` even without a format, to notice new secrets.
         may_be_worker: Whether a forked process forms one instance with its parent's other children.
+        defined: The service whose definition has these prefixes. The cache keeps it.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -73,6 +73,7 @@ class BaseConfigFeed:
         format_name: str = "",
         with_rules: bool = False,
         may_be_worker: bool = True,
+        defined: DefinedService | None = None,
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -106,7 +107,11 @@ class BaseConfigFeed:
         self._verdict: tuple[ConfigView, str] | None = None
         """The view that the application last judged, and why it rejected it."""
         self._applied: ConfigView | None = None
-        self._cache = None if cache is None else ConfigCache(cache, self._reporter.prefixes)
+        name, definition = (defined.name, defined.definition) if defined else ("", None)
+        self._cache = (
+            None if cache is None else ConfigCache(cache, self._reporter.prefixes, name, definition)
+        )
+        self._outage = defined.outage if defined else None
         self._cache_thread = CacheThread(cache)
         self._accepted: ConfigView | None = None
         """The view in effect, unless the application has rejected its values since."""
@@ -176,7 +181,13 @@ class BaseConfigFeed:
             join_program(self._reporter, sessions_in_use())
         reader = self._new_reader()
         cached = self._load()
-        result = await (self._read_briefly(reader) if cached or is_optional else reader.read())
+        result: ConfigView | KvError
+        if cached and self._outage:
+            result = self._outage  # The read of the definition has already waited.
+        elif cached or is_optional:
+            result = await read_briefly(self._transport, reader.read)
+        else:
+            result = await reader.read()
         if isinstance(result, ConfigView):
             self._latest, self._is_fresh = result, True
         elif is_access_denied(result):
@@ -293,36 +304,15 @@ class BaseConfigFeed:
             self._transport, self._reporter, self._status, with_rules=self._with_rules
         )
 
-    async def _read_briefly(self, reader: ViewReader) -> ConfigView | KvError:
-        """Read in the background, because no timeout covers a blocking DNS lookup."""
-        seconds = min(START_SECONDS, self._transport.timeout_seconds)
-        result: ConfigView | KvError
-        result = UnreachableError(Code.UNAVAILABLE, f"no member responded within {seconds:g}s")
-        finished = self._transport.signal()
-
-        async def read(_: Rest) -> None:
-            nonlocal result
-            try:
-                result = await reader.read(seconds)
-            except KvError as error:
-                result = error
-            finished.set()
-
-        stop = self._transport.start(read)
-        try:
-            await finished.wait(seconds + START_SLACK_SECONDS)
-        finally:
-            stop()
-        return result
-
     def _start(self, reader: ViewReader) -> None:
         self._reader = reader
         if forbids_threads():
             return
         if self._reporter.name:
             self._transport.heartbeat.may_be_worker = self._may_be_worker
-            self._sender = ReportSender(self._transport, self._reporter, self._ttl, self._turns)
-            self._sender.describe(self._service, "")
+            self._sender = ReportSender(
+                self._transport, self._reporter, self._ttl, self._turns, self._service
+            )
         self._stop = self._transport.start(self._follow)
 
     def _after_fork(self) -> None:

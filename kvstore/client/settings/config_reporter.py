@@ -41,14 +41,19 @@ class ReportSender:
     """
 
     def __init__(
-        self, transport: Failover[Any], reporter: t.Reporter, ttl: int, turns: Turns | None = None
+        self,
+        transport: Failover[Any],
+        reporter: t.Reporter,
+        ttl: int,
+        turns: Turns | None = None,
+        service: str = "",
     ) -> None:
         self.transport = transport
         self.reporter = reporter
         self._ttl = ttl
         self._turns = turns
         self._report = t.ConfigReportRequest(reporter, ttl=ttl)
-        self._service = self._unready = ""
+        self._service, self._unready = service, ""
         self._kept_files: list[str] = []
         self._file_access: t.FileAccess | None = None
         self._worker_access: list[t.FileAccess] = []

@@ -3,9 +3,11 @@
 from collections.abc import Iterable, Sequence
 
 from kvstore.client.settings.config_feed import ConfigView
+from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.documents.keys import completed_prefix, is_folder_marker
 from kvstore.documents.required_layers import describe_missing, has_keys, optional_layers
+from kvstore.types.definitions import optional_advice
 
 __all__ = ["Layers", "describe_violations", "is_folder_marker", "layer_prefix"]
 
@@ -35,6 +37,16 @@ class Layers:
         names = [optional] if isinstance(optional, Data) else optional
         self._optional = optional_layers(self.prefixes, map(layer_prefix, names))
         self._option = option
+
+    @classmethod
+    def of(
+        cls,
+        service: DefinedService,
+        optional: Data | Iterable[Data] = (),
+    ) -> Layers:
+        """Return a service's layers, of which a program may make more optional."""
+        names = [optional] if isinstance(optional, Data) else optional
+        return cls(service.prefixes, [*service.optional, *names], optional_advice(service.name))
 
     def require(self, view: ConfigView, error: type[Exception] = ValueError) -> None:
         """Raise an error that names the required layers which a view lacks, if any."""

@@ -7,10 +7,12 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Final, Self
 
 from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.definitions import DefinedService, resolve_service
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.model import Model, describe_failure
@@ -22,6 +24,7 @@ from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, forbids_threads, run
 from kvstore.client.watch.status import OnStatus
 from kvstore.errors import Code, KvError
+from kvstore.types.definitions import DEFINITIONS
 
 log: Final = logging.getLogger("kvstore.client")
 
@@ -50,19 +53,32 @@ class BaseLiveSettings[T]:
         cache: str | os.PathLike[str] | None = None,
         service: str = "",
         optional: Sequence[Data] = (),
+        host: str | None = None,
     ) -> None:
         self._transport = transport
         self._model = Model(model)
-        self._layers = Layers(prefixes, optional)
-        self._feed = BaseConfigFeed(
+        self._resolve: Callable[[], Awaitable[DefinedService]] | None = None
+        """Reads the definition, until the layers are known."""
+        self._optional = optional
+        if service and not prefixes:
+            name = service.partition("/")[0]
+            self._resolve = partial(resolve_service, transport, name, host, cache)
+            # Until then, a feed that is never opened validates the other arguments.
+            prefixes, optional = [DEFINITIONS], ()
+            service = "" if instance is None and name == service else service
+        elif host is not None:
+            raise ValueError("host applies to a service's definition; pass service and no prefixes")
+        self._new_feed = partial(
+            BaseConfigFeed,
             transport,
-            self._layers.prefixes,
             instance=instance,
             ttl=ttl,
             on_status=on_status,
             cache=cache,
             service=service,
         )
+        self._layers = Layers(prefixes, optional)
+        self._feed = self._new_feed(self._layers.prefixes)
         self._on_change = on_change
         self._good: tuple[T, bytes, ConfigView] | None = None
         """The value in effect, its JSON document and its view, which are replaced together."""
@@ -106,6 +122,11 @@ class BaseLiveSettings[T]:
     async def _begin(self) -> None:
         if self._stop is not None:
             return
+        if self._resolve is not None and not self._feed.closed:
+            defined = await self._resolve()
+            self._layers = Layers.of(defined, self._optional)
+            self._feed = self._new_feed(self._layers.prefixes, defined=defined)
+            self._resolve = None
         await self._feed.open()
         try:
             await self._load()

@@ -8,6 +8,7 @@ from typing import Final
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
 from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.definitions import DefinedService, resolve_service
 from kvstore.client.settings.layers import describe_violations, is_folder_marker
 from kvstore.client.settings.turns import Turns
 from kvstore.tools.common.following import client_log_on_stderr
@@ -70,6 +71,27 @@ class Feed:
         run(self.source.rejected(view, reason))
 
 
+def wait_for_service(
+    client: Client,
+    name: str,
+    host: str | None,
+    wait_seconds: float = START_SECONDS,
+    *,
+    cache: str | None = None,
+) -> DefinedService:
+    """Return a service's layers, once the cluster or the cache file provides them.
+
+    Raises:
+        KvError: The service has no definition, or it cannot be read.
+    """
+    with client_log_on_stderr(_LogHandler()):
+        return with_retries(
+            lambda: run(resolve_service(client.transport, name, host, cache or None)),
+            on_wait=log,
+            seconds=wait_seconds,
+        )
+
+
 @contextlib.contextmanager
 def open_feed(
     client: Client,
@@ -84,6 +106,7 @@ def open_feed(
     is_optional: bool = False,
     format_name: str = "",
     with_rules: bool = False,
+    defined: DefinedService | None = None,
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
@@ -105,6 +128,7 @@ def open_feed(
             service=service,
             format_name=format_name,
             with_rules=with_rules,
+            defined=defined,
             # A command forks when it is a container's first process, but is still a whole instance.
             may_be_worker=False,
         )

@@ -81,6 +81,7 @@ class Supervisor:
         access: Follows whether the command can read those files.
         readiness: Decides when the command has started. Without it, that is immediate.
         registrar: Registers the command while it is ready.
+        service: The service that reports name if the command is not registered.
         probes: Receives the results for the service manager's probes.
         start_file: Counts the starts that do not finish.
         clock: Returns the monotonic time.
@@ -97,6 +98,7 @@ class Supervisor:
         access: AccessMonitor | None = None,
         readiness: Readiness | None = None,
         registrar: Registrar | None = None,
+        service: str = "",
         probes: Probes | None = None,
         start_file: StartFile | None = None,
         clock: Callable[[], float] = time.monotonic,
@@ -114,8 +116,8 @@ class Supervisor:
         self._start_file = start_file
         self._is_in_service = False
         """Whether the command has been ready since it started, and is not about to be stopped."""
-        self._service = ""
-        """The registration that reports name, once the first attempt has ended."""
+        self._service = service
+        """For reports: a worker's service, or the registration once the first attempt has ended."""
         self._running_check: RunningCheck | None = None
         self._error: Rejected | None = None
         """Why the last effect failed, for the next observation."""

@@ -160,6 +160,7 @@ cp --prefix layers/yaml/ copied/
 mv copied/zip copied/code
 service deregister web b
 ~ team add shop
+service add web --dry-run
 compaction 3
 auth disable
 auth enable

@@ -26,4 +26,6 @@ INTENDED: Final[list[Intended]] = [
         r"&format=(json|yaml)$",
         "A bare 'db:' hides no section. The changelog lists this break.",
     ),
+    Intended(r"^PUT /v1/service-definitions/", "The route is new."),
+    Intended(r"^kvstore service add ", "The command is new."),
 ]

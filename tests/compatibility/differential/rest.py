@@ -70,6 +70,7 @@ TARGETS: Final = {
     "DELETE /v1/issuers/{name}": "issuers/ci",
     "GET /v1/whoami": "whoami",
     "GET /v1/access/{key}": "access/app/db",
+    "PUT /v1/service-definitions/{service}": "service-definitions/web?dry_run",
     "POST /v1/password": "password",
 }
 """The target of each route, in the order of the calls. ``#`` counts the route's requests."""
@@ -78,7 +79,7 @@ _VALUES: Final = {
     "against": "services/", "bake": "1h", "depth": "1", "digest": "x", "error": "crashed",
     "format": "json", "from": "app/db", "id": "5c1e7a90b3d2f401", "ids": "7",
     "env_separator": "__", "optional": "app/", "ignore": "latency",
-    "allow_missing": "debug", "author": "root",
+    "allow_missing": "debug", "author": "root", "host": "web1",
     "in": "keys", "instance": "a", "lease": "7", "limit": "1", "profile": "prod", "revision": "2",
     "revisions": "2,3", "search": "db", "separator": "/", "service": "web", "session": "s",
     "since": "1h", "skip": "1", "start": "web", "steps": "1,100%25", "tag": "blue",

@@ -9,7 +9,7 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 import kvstore
-from kvstore.client.settings import config_feed
+from kvstore.client.settings import brief_read
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -34,7 +34,7 @@ def app(kvstore_server, monkeypatch, tmp_path):
     vars(framework)["FastAPI"] = Application
     monkeypatch.setitem(sys.modules, "fastapi", framework)
     monkeypatch.setattr(kvstore, "aconnect", kvstore_server.aconnect, raising=False)
-    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 60)
     monkeypatch.chdir(tmp_path)
     return runpy.run_path(str(EXAMPLE))["app"]
 

@@ -139,6 +139,9 @@ def test_dry_run_stores_nothing(site):
 
 WRITES = {
     "put": lambda site: site.cli(f"put {KEY} '{{}}' --force"),
+    "rest": lambda site: site.rest("PUT", f"/v1/kv/{KEY}", "{}"),
+    "python": lambda site: site.python(lambda db: db.put(KEY, "{}")),
+    "apply": lambda site: site.python(lambda db: db.apply("service-definitions/", {"shop": "{}"})),
 }
 
 

@@ -12,8 +12,10 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
@@ -31,7 +33,7 @@ from kvstore.member.api.rest.explain import explanation_body
 from kvstore.member.api.rest.modes import Mode
 from kvstore.member.api.rest.query import Flag, Number, Syntax, UnixMs, Wait
 from kvstore.member.api.rest.reporters import Name, ReporterQuery
-from kvstore.member.api.rest.request import RestRequest
+from kvstore.member.api.rest.request import RestRequest, bad_request
 from kvstore.member.api.rest.route import (
     TAGGED,
     Handlers,
@@ -54,11 +56,19 @@ from kvstore.member.rpc.document_reads.past import read_past
 from kvstore.member.rpc.document_reads.views import checked
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
+from kvstore.types.definitions import (
+    checked_host,
+    checked_key,
+    definition_key,
+    denied_hint,
+    stored_definition,
+)
 from kvstore.types.readers import IDLE_REFRESH
 
 _REFRESH: Final = "X-Kvstore-Refresh"
 _DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
-_READER: Final = "prefix instance session"
+_LAYERS: Final = "prefix|service host"
+_READER: Final = f"{_LAYERS} instance session"
 _DOCUMENT: Final = f"{_READER} required optional env_separator"
 _OTHER_PREFIXES: Final = Syntax(
     lambda values, _: values,
@@ -68,6 +78,15 @@ _OTHER_PREFIXES: Final = Syntax(
 
 
 class _ConfigQuery(ReporterQuery, frozen=True):
+    prefix: Annotated[
+        Sequence[bytes],
+        _OTHER_PREFIXES,
+        "a prefix to read, unless 'service' is set; repeat it for layers, of which the last wins",
+    ] = ()
+    service: Annotated[Name, "read the layers in this service's definition"] = ""
+    host: Annotated[
+        Name, "with 'service', replaces {host}; without it, such layers are omitted"
+    ] = ""
     instance: Annotated[Name, "the instance's name, so that a canary gets the candidates"] = ""
     revision: Annotated[
         Number, "a past revision to read; with 'wait', that of the previous response"
@@ -95,17 +114,17 @@ class _ConfigQuery(ReporterQuery, frozen=True):
     modes = (
         Mode(
             "explain",
-            "prefix format against reveal revision|time",
+            f"{_LAYERS} format against reveal revision|time",
             "list each property with its origin",
         ),
         Mode("stored format", "prefix", "read one prefix's text for editing"),
         Mode("watch format", _DOCUMENT, "stream each document", streams=True),
         Mode("wait format", f"{_DOCUMENT} revision", "wait for the next document"),
-        Mode("time format", "prefix required optional env_separator", "read a past document"),
+        Mode("time format", f"{_LAYERS} required optional env_separator", "read a past document"),
         Mode("format", f"{_DOCUMENT} revision", "read the current or a past document"),
         Mode("digest", f"{_READER} revision wait", "read the layers if they have changed"),
         Mode("wait", f"{_READER} revision", "wait for the layers to change"),
-        Mode("time", "prefix", "read past layers"),
+        Mode("time", _LAYERS, "read past layers"),
         Mode("", f"{_READER} revision", "read the current or past layers"),
     )
 
@@ -164,6 +183,56 @@ class RestDocumentReads(Handlers):
         if _REFRESH in request.headers:
             is_idle = request.header(_REFRESH) == IDLE_REFRESH
             caller = RefreshContext(**msgspec.structs.asdict(caller), is_idle=is_idle)
+        if "service" in query.given:
+            return await self._get_service(request, query, caller)
+        if not query.prefix:
+            raise bad_request(
+                "parameter 'prefix' is missing, as in prefix=config/shop/; or name a defined "
+                "service, as in service=shop"
+            )
+        if "host" in query.given:
+            raise bad_request("parameter 'host' requires 'service'")
+        return await self._get_layers(request, query, caller)
+
+    async def _get_service(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        """Read the layers of the current definition.
+
+        A poll's revision says nothing about other layers, so the poll ends if they are newer.
+        """
+        resolved, defined_at = await self._resolved(query, caller)
+        if not (query.wait and query.revision):
+            return await self._get_layers(request, resolved, caller)
+        if defined_at <= query.revision:
+            response = await self._get_layers(request, resolved, caller)
+            record = self._service.machine.store.get(definition_key(query.service))
+            if record is not None and record.mod_revision == defined_at:
+                return response
+            resolved, _ = await self._resolved(query, caller)
+        return await self._get_layers(request, replace(resolved, wait=0, revision=0), caller)
+
+    async def _resolved(self, query: _ConfigQuery, caller: CallContext) -> tuple[_ConfigQuery, int]:
+        """Return the query with explicit layers, and the revision of their definition."""
+        name, host = query.service, checked_host(query.host)
+        try:
+            read = await response_to(self._service.range, t.RangeRequest(checked_key(name)), caller)
+        except KvError as error:
+            if ErrorKind.PERMISSION_DENIED.matches(error):
+                error.hint = denied_hint(name)
+            raise
+        definition = stored_definition(name, read.kvs[0].value if read.kvs else None)
+        resolved = replace(
+            query,
+            prefix=definition.layers_on(host),
+            optional=[*definition.optional_on(host), *query.optional],
+            env_separator=query.env_separator or definition.separator_of(query.format),
+        )
+        return resolved, read.kvs[0].mod_revision
+
+    async def _get_layers(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
         if query.explain:
             return await self._explain(query, caller)
         if query.stored:

@@ -196,7 +196,7 @@ def status_of(error: KvError) -> int:
         return error.status
     if ErrorKind.PRECONDITION_FAILED.matches(error):
         return 412
-    if isinstance(error, ChangeConflictError):
+    if isinstance(error, ChangeConflictError) or ErrorKind.UNDEFINED_SERVICE.matches(error):
         return 409
     if ErrorKind.USER_EMPTY.matches(error):
         # Many clients send credentials only after a challenge.

@@ -96,6 +96,9 @@ SUBJECTS = st.builds(
     st.sampled_from(["anonymous", "a", "token"]),
     st.lists(st.sampled_from(["a", "b", "a,b", "token"]), max_size=2),
     st.sampled_from(["", "json", "token"]),
+    st.just(False),
+    st.just(()),
+    st.just(()),
 )
 
 
@@ -293,6 +296,7 @@ def test_copy_has_the_documented_layout(tmp_path: Path) -> None:
         False,
         0,
         False,
+        [],
         [],
     ]
 

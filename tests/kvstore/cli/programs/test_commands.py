@@ -3,7 +3,7 @@
 import pytest
 
 from kvstore.client import Client
-from kvstore.client.settings import config_feed
+from kvstore.client.settings import brief_read
 from kvstore.errors import ErrorKind
 from kvstore.types import Policy
 
@@ -13,7 +13,7 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 @pytest.fixture
 def keys(db, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 60)
     for key, value in {"a/db/host": "base", "b/db/host": "größe; $(x)", "a/port": "80"}.items():
         db.put(key, value)
     db.put("ab/other", "not under a/")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import Client, Store
-from kvstore.client.settings import config_feed
+from kvstore.client.settings import brief_read
 from kvstore.types import Policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -19,7 +19,7 @@ RUN = ("run", "--prefix=a/")
 @pytest.fixture(autouse=True)
 def folder(db: Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 60)
     db.put("a/app.conf", "good")
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from kvstore import atomic_file
 from kvstore.client import Client
-from kvstore.client.settings import config_feed, config_view
+from kvstore.client.settings import brief_read, config_view
 from kvstore.errors import ErrorKind
 from kvstore.tools.programs.delivery.folder import Folder
 from kvstore.tools.programs.feed import Feed
@@ -27,7 +27,7 @@ DOCUMENT = {"name": "it's", "port": 80}
 @pytest.fixture(autouse=True)
 def client(db, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 60)
     db.put("a/port", "80")
     db.put("b/name", "it's")
     client = Client.of(db.transport)

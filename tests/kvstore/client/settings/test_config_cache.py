@@ -14,7 +14,7 @@ from kvstore import connect
 from kvstore import types as t
 from kvstore.client import Code, ErrorKind, KvError, UnreachableError
 from kvstore.client.lowlevel import run
-from kvstore.client.settings import config_cache, config_feed
+from kvstore.client.settings import brief_read, config_cache
 from kvstore.client.settings.config_cache import ConfigCache
 from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigFeed, ConfigView
 from tests.kvstore.client.virtual import serve, serve_all, store
@@ -160,7 +160,7 @@ def test_denied_access_never_falls_back(path, monkeypatch, error):
     async def deny(*_, **__):
         raise error
 
-    monkeypatch.setattr(config_feed, "START_SLACK_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SLACK_SECONDS", 60)
     with pytest.raises(KvError) as caught:
         opened(path, monkeypatch, deny)
     assert caught.value is error
@@ -173,7 +173,7 @@ def test_request_that_ignores_its_timeout_does_not_block_the_start(path, monkeyp
         released.wait()
         raise ErrorKind.TIMEOUT.error()
 
-    monkeypatch.setattr(config_feed, "START_SECONDS", 0)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 0)
     try:
         assert opened(path, monkeypatch, hang) == stored(path)
     finally:

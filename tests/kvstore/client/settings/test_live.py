@@ -11,7 +11,7 @@ from pydantic_settings import BaseSettings
 import kvstore.types as t
 from kvstore.client import Client, SettingsError, op
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
-from kvstore.client.settings import config_feed
+from kvstore.client.settings import brief_read
 from kvstore.client.transport import json_codec
 from kvstore.testing import MemoryServer
 from tests.support.async_adapter import AsyncAdapter
@@ -63,7 +63,7 @@ def db(request, server, admin):
 @pytest.fixture(autouse=True)
 def _long_start_timeout(monkeypatch):
     """Keep a loaded machine from looking like an outage."""
-    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
+    monkeypatch.setattr(brief_read, "START_SECONDS", 60)
 
 
 def reports(admin) -> list[t.InstanceReport]:

@@ -17,3 +17,23 @@ async def add_teams(host: Host) -> tuple[CallContext, CallContext, CallContext]:
         for policy in team_policies(team):
             await host.call("policy_set", t.PolicySetRequest(policy))
     return await enable(host), await log_in(host, "shop"), await log_in(host, "blog")
+
+
+def requests(key: bytes, value: bytes) -> list[tuple[str, t.Record]]:
+    """Return each call that can write a key."""
+    put = t.RequestOp(request_put=t.PutRequest(key, value))
+    fails = t.Compare(t.CompareResult.LESS, t.CompareTarget.VERSION, key, version=0)
+    nested = t.RequestOp(request_txn=t.TxnRequest([fails], [], [put]))
+    keys = t.KeysSource([t.SourceKey(key.rpartition(b"/")[2], value)])
+    return [
+        ("put", t.PutRequest(key, value)),
+        ("txn", t.TxnRequest([], [put])),
+        ("txn", t.TxnRequest([], [nested])),
+        ("batch", t.BatchRequest([fails], [], [put])),
+        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), force=True)),
+        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), dry_run=True)),
+        *(
+            [("change", t.ChangeRequest(b"services/shop.a/", keys=keys))]
+            * (key.startswith(b"services/shop.a/"))
+        ),
+    ]

@@ -9,7 +9,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
-from tests.kvstore.member.rpc.ownership.support import add_teams
+from tests.kvstore.member.rpc.ownership.support import add_teams, requests
 from tests.kvstore.member.rpc.rollouts.support import planned, start
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
@@ -22,22 +22,6 @@ ROUTE, CONSUMER, INSTANCE = (
 OWN, BLOGS = b"{service: shop.a, host: a.test}", b"{service: blog.a, host: a.test}"
 ADDRESS = b"10.0.0.7:80"
 TAKEN = "another team's service has the address 10.0.0.7:80"
-
-
-def requests(key: bytes, value: bytes) -> list[tuple[str, t.Record]]:
-    put = t.RequestOp(request_put=t.PutRequest(key, value))
-    fails = t.Compare(t.CompareResult.LESS, t.CompareTarget.VERSION, key, version=0)
-    nested = t.RequestOp(request_txn=t.TxnRequest([fails], [], [put]))
-    keys = t.KeysSource([t.SourceKey(key.rpartition(b"/")[2], value)])
-    return [
-        ("put", t.PutRequest(key, value)),
-        ("txn", t.TxnRequest([], [put])),
-        ("txn", t.TxnRequest([], [nested])),
-        ("batch", t.BatchRequest([fails], [], [put])),
-        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), force=True)),
-        ("change", t.ChangeRequest(batch=t.BatchRequest([], [put]), dry_run=True)),
-        *([("change", t.ChangeRequest(b"services/shop.a/", keys=keys))] * (key == INSTANCE)),
-    ]
 
 
 @scenario(1, size=1)
