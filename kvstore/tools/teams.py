@@ -3,6 +3,7 @@
 Team ``shop`` owns the names that start with ``shop.``. Onboarding takes several calls, and grants
 ``services/shop.`` last. A role that has this permission is therefore complete, and a repeated run
 leaves its permissions and policies as root has adjusted them. Without it, the run is resumed.
+A role that is older than service definitions has no permission on them, and gets that one.
 """
 
 import re
@@ -16,6 +17,7 @@ from kvstore.changes.permissions import check_root
 from kvstore.client import Client, prefix_end
 from kvstore.tools.errors import ToolError
 from kvstore.types import calls
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import CONSUMERS, GATEWAYS, ROUTES, SERVICES
 from kvstore.types.teams import admin_permission, admin_prefixes, team_prefixes
 from kvstore.util.quoting import command, escape_bytes, escape_text
@@ -29,7 +31,7 @@ GROUPS_CLAIM: Final = "groups"
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 """A DNS label, because service names are host names. Without dots, no team's prefix has another."""
-_OWNED: Final = (b"config/", b"secrets/", ROUTES, CONSUMERS, SERVICES)
+_OWNED: Final = (b"config/", b"secrets/", ROUTES, CONSUMERS, DEFINITIONS, SERVICES)
 _SHARED: Final = (b"config/base/", ROUTES, GATEWAYS, SERVICES)
 _ADMIN_FORMAT: Final = 9
 
@@ -47,7 +49,7 @@ def role_of(team: str) -> str:
 
 
 def owned_prefixes(team: str) -> list[bytes]:
-    """Return the prefixes of a team's configuration, secrets, routes, consumers and services."""
+    """Return the prefixes that a team administers, from its configuration to its services."""
     return [folder + team.encode() + b"." for folder in _OWNED]
 
 
@@ -150,12 +152,22 @@ def add_team(
         for permission in team_permissions(team):
             grant = t.AuthRoleGrantPermissionRequest(role, permission)
             client.call(calls.ROLE_GRANT_PERMISSION, grant)
+    else:
+        _grant_definitions(client, team)
     for lead in leads:
         if role not in client.user_get(lead).roles:
             client.user_grant_role(lead, role)
     for group in groups:
         _map_group(client, group, role)
     return is_new
+
+
+def _grant_definitions(client: Client, team: str) -> None:
+    """Give an existing team its definitions, unless root has decided its access to any of them."""
+    role, prefix = role_of(team), DEFINITIONS + team.encode() + b"."
+    if not any(each.key.startswith(prefix) for each in client.role_get(role).perm):
+        grant = t.AuthRoleGrantPermissionRequest(role, admin_permission(prefix))
+        client.call(calls.ROLE_GRANT_PERMISSION, grant)
 
 
 def _add_rules(client: Client, policy: t.Policy) -> None:

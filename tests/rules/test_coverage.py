@@ -85,6 +85,15 @@ def test_credential_gets_the_folder_and_the_key_of_its_name(command, db, line):
 
 
 @pytest.mark.parametrize("line", GRANTS)
+def test_credential_of_a_service_gets_its_layers_and_lists_them(command, run, db, line):
+    run("service", "add", "shop", "--prefix", "config/shop")
+    code, errors = command(re.sub("--read|--write", "--service", line), "shop")
+    assert (code, "readwrite services/shop/*" in errors) == (0, True)
+    definition = b"service-definitions/shop", b""
+    assert permissions(db) == [FOLDER, definition, (b"services/shop/", b"services/shop0")]
+
+
+@pytest.mark.parametrize("line", GRANTS)
 def test_credential_with_a_wildcard_is_not_created(command, db, line):
     code, errors = command(line, "config/shop/*")
     assert (code, "use the prefix 'config/shop/'" in errors) == (1, True)

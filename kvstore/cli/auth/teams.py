@@ -8,6 +8,7 @@ from kvstore.cli.common.output import cell, counted, write_table
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client, prefix_end
 from kvstore.tools.teams import QUOTA_BYTES, Group, add_team, check_team, owned_prefixes, role_of
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import GATEWAY
 from kvstore.util.sizes import format_size, size_bytes
 
@@ -75,10 +76,10 @@ def add(
 ) -> None:
     """Create the role team-NAME, which owns the names that start with NAME and a dot.
 
-    For team shop, the role administers config/shop.*, secrets/shop.*, and the services, routes,
-    consumers, groups and tokens named shop.*. It also reads config/base/, all services and
-    routes, and the gateways' status. For an existing team, the command applies only the options
-    that you give.
+    For team shop, the role administers config/shop.*, secrets/shop.*, and the services, their
+    definitions, and the routes, consumers, groups and tokens named shop.*. It also reads
+    config/base/, all services and routes, and the gateways' status. An existing team gets only the
+    options that you give, and its definitions if it has no permission on them.
     """
     if lead == "" or (password_stdin and lead is None):
         raise click.UsageError("give the lead's user name with --lead")
@@ -108,7 +109,8 @@ def _print_prefixes(client: Client, name: str) -> None:
         policies = client.policy_list(prefix, exact=True).policies
         quota = next((each.quota_bytes for each in policies), 0)
         count = client.get(prefix, prefix_end(prefix), count_only=True).count
-        example = prefix.decode() + ("web" if prefix.startswith(GATEWAY) else "web/")
+        is_document = prefix.startswith((GATEWAY, DEFINITIONS))
+        example = prefix.decode() + ("web" if is_document else "web/")
         size = format_size(quota, decimal=True) if quota else "none"
         rows.append((prefix.decode(), example, size, counted(count, "key")))
     write_table(("prefix", "example", "quota", "stored"), rows)

@@ -6,13 +6,18 @@ from typing import Final
 import click
 
 from kvstore.changes.permissions import describe_permission
-from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
+from kvstore.cli.auth.access_options import (
+    access_options,
+    check_hosts,
+    print_grants,
+    warn_if_unenforced,
+)
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
-from kvstore.tools.service_role import Grants, create_token
+from kvstore.tools.service_role import Grants, create_token, with_services
 from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import whole_seconds
 
@@ -49,15 +54,20 @@ def create(
     read: list[bytes],
     write: list[bytes],
     expires: str | None,
+    *,
+    services: tuple[str, ...],
+    hosts: tuple[str, ...],
 ) -> None:
     """Create a token, and print it once.
 
     Use it as KVSTORE_TOKEN, as a Bearer token, or as the password of user NAME in an etcd client.
-    A team's token has the team's prefix, as in shop.ci, and only --read and --write.
+    A team's token has the team's prefix, as in shop.ci, and no --role.
     """
     grants, ttl = Grants(roles, read, write), _ttl(expires)
-    if not any(grants):
-        raise click.UsageError("give the token access with --read, --write or --role")
+    check_hosts(services, hosts)
+    if not (any(grants) or services):
+        raise click.UsageError("give the token access with --service, --read, --write or --role")
+    grants = with_services(client, grants, services, hosts)
     warn_if_unenforced(client)
     try:
         response = create_token(client, name, grants, ttl)
@@ -65,6 +75,8 @@ def create(
         error.hint = "if 'kvstore token list' shows the token, revoke it and create it again"
         raise
     show_lines(response, response.token)
+    if services:
+        print_grants(grants)
     _advise(response.expires_at)
 
 

@@ -8,7 +8,12 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.admin.members import wait_option
-from kvstore.cli.auth.access_options import access_options, warn_if_unenforced
+from kvstore.cli.auth.access_options import (
+    access_options,
+    check_hosts,
+    print_grants,
+    warn_if_unenforced,
+)
 from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import installation
 from kvstore.client import Client
@@ -54,7 +59,7 @@ from kvstore.tools.authority import (
 )
 from kvstore.tools.membership.new_machine import Succession
 from kvstore.tools.membership.replace import current_members
-from kvstore.tools.service_role import Grants, granted_roles
+from kvstore.tools.service_role import Grants, granted_roles, with_services
 from kvstore.util import quoting
 from kvstore.util.durations import whole_seconds
 from kvstore.util.quoting import counted
@@ -351,21 +356,33 @@ def client(
     *,
     read: list[bytes],
     write: list[bytes],
+    services: tuple[str, ...],
+    hosts: tuple[str, ...],
     cert: bool,
 ) -> None:
     """Write a client configuration to DIR/clients/NAME.
 
-    With --read, --write or --role, this creates the token NAME, and writes it to the file 'token'.
-    Otherwise, it works offline and the configuration has no credentials. --cert is for gRPC clients
-    that cannot send a token, such as kube-apiserver.
+    With --service, --read, --write or --role, this creates the token NAME, and writes it to the
+    file 'token'. Otherwise, it works offline and the configuration has no credentials. --cert is
+    for gRPC clients that cannot send a token, such as kube-apiserver.
     """
     check_name(name)
     grants = Grants(roles, read, write)
+    check_hosts(services, hosts)
+    if cert and expires is not None:
+        raise click.UsageError("--expires: applies to tokens; use --days for a certificate")
+    if services:
+        with _admin_client(directory) as admin:
+            grants = with_services(admin, grants, services, hosts)
     if cert:
-        if expires is not None:
-            raise click.UsageError("--expires: applies to tokens; use --days for a certificate")
         _certificate_client(directory, name, grants, days)
-        return
+    else:
+        _token_client(directory, name, grants, expires)
+    if services:
+        print_grants(grants)
+
+
+def _token_client(directory: Path, name: str, grants: Grants, expires: str | None) -> None:
     ttl = 0 if expires is None else whole_seconds(expires) or -1
     if ttl < 0 or (ttl and not any(grants)):
         raise click.UsageError(
