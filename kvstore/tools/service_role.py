@@ -45,7 +45,7 @@ def with_services(
     """Add what the instances of some services need: to read their layers, and to register.
 
     Raises:
-        ToolError: A layer has ``{host}``, and the caller has not said which hosts may be read.
+        ToolError: A layer has ``{host}``, and no option names the hosts that may be read.
         KvError: A service has no definition, or a name is invalid.
     """
     read, write, keys = list(grants.read), list(grants.write), list(grants.read_keys)

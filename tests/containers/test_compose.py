@@ -141,7 +141,7 @@ def start_secure_cluster(project: Project) -> str:
 @on_docker
 def test_readme_command_runs_three_nodes_until_ctrl_c(project: Project) -> None:
     readme = (ROOT / "README.md").read_text("utf-8")
-    write, read, *_ = re.findall(r"^curl .*", readme, re.MULTILINE)
+    write, define, read, *_ = re.findall(r"^curl .*", readme, re.MULTILINE)
     with project.start(f"exec {mentioned('README.md', 'up --build')} >up.log 2>&1") as up:
 
         def has_started() -> bool:
@@ -151,7 +151,8 @@ def test_readme_command_runs_three_nodes_until_ctrl_c(project: Project) -> None:
         wait_for("Compose creates the nodes", has_started, BUILD_SECONDS, interval=1.0)
         project.wait_healthy(*NODES)
         assert project.names("container") == set(NODES)
-        project.wait(f"export no_proxy='*'; {write}; {read}", '{"db":{"host":"db1","port":5432}}')
+        steps = f"{write}; {define.partition('#')[0]}; {read}"
+        project.wait(f"export no_proxy='*'; {steps}", '{"db":{"host":"db1","port":5432}}')
         check_image(project)
         # Without a terminal, `docker` forwards the signal, and a second one would kill the nodes.
         up.send_signal(signal.SIGINT)
@@ -330,7 +331,8 @@ def test_copied_folder_runs_a_service_in_any_image(project: Project) -> None:
     start_secure_cluster(project)
     project.run(
         f"{ADMIN} put config/web/greeting hello",
-        f"{ADMIN} init client /certificates/cluster web --read config/web/ --write services/web/",
+        f"{ADMIN} service add web",
+        f"{ADMIN} init client /certificates/cluster web --service web",
         "mkdir prod",
         "docker compose run --rm -T --entrypoint tar admin -cC /certificates/cluster clients/web"
         " | tar -xC prod",

@@ -89,6 +89,7 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         install_units(tmp_path)
         systemctl("start", "kvstore")
         db.put("config/web/mode", "a")
+        db.put("service-definitions/web", '{"layers": ["config/web/"]}')
         systemctl("start", *instances)
         assert len(db.instances("web")) == 2
         # The recipe has started the agent.

@@ -26,6 +26,9 @@ ROOT: Final = "--user=root:root-secret"
 KEYS: Final = {
     "gateway/routes/orders": "{service: orders, host: orders.test, allow: {groups: [staff]}}",
     "gateway/routes/orders-by-name": "{service: orders, by_name: true, allow: {groups: [staff]}}",
+    "service-definitions/orders": (
+        '{"layers": ["config/orders/", "config/orders-local/", "secrets/orders/"]}'
+    ),
     "config/orders/rps": "100",
     "config/orders-local/db/host": "db1",
     "secrets/orders/db/password": "secret",
@@ -89,8 +92,7 @@ def documented_commands() -> list[str]:
 
 def test_documented_steps_remove_everything_and_never_open_the_service(site: Site) -> None:
     site.db.put("services/orders/orders-1", site.address)
-    layers = "--prefix config/orders/ --prefix config/orders-local/ --prefix secrets/orders/"
-    assert site.run(f"{ROOT} run {layers} -- true").wait_end() == 0
+    assert site.run(f"{ROOT} run --service orders -- true").wait_end() == 0
     site.registrar.stop()
     for command in documented_commands():
         program = site.run(f"{ROOT} {command}")

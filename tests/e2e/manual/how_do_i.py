@@ -35,6 +35,7 @@ PRINTED: Final = {
     "Delete a prefix": r"^2$",
     "Run a command under a lock": r"^migrating$",
     "Import a YAML, JSON or .env file": r"added config/shop/db/port\n\+5432\n2 added",
+    "Define a service and its layers": r"^defined service shop\n.*required, promoted",
     "Override a value for one environment": r'\{"db":\{"host":"db2","port":5432\}\}',
     "Turn a feature flag on or off": r'"flags":\{"new_checkout":false\}',
     "See where a value comes from": r'db.host = "db2".*from config/shop-local/.*overrides "db1"',
@@ -44,13 +45,13 @@ PRINTED: Final = {
     "Edit or export a configuration as a file": (
         r"1 changed.*db:\n  host: db1\n  port: 6432\nflags:\n  new_checkout: false\n#"
     ),
-    "Pass keys as environment variables": r"^db1$",
+    "Pass keys as environment variables": r"^db2$",
     "Deploy a new version that needs a key which the old version rejects": r"^OK\ndb1\n10$",
     "Validate values with a schema": r"Policy set$",
     "Mask secrets": r"Policy set$",
     "See who changed what": r"changed config/shop/db/port  5432 -> 6432\n.*:\d\d  db2\n",
     "Undo or roll back a change": r"-typo\n\+200\n1 changed",
-    "See who reads a prefix": r"config/shop/ \+ config/shop-local/ +\| json",
+    "See who reads a prefix": r"config/shop/ \+ config/shop-local/ \+ secrets/shop/ +\| json",
     "Register a service": r"^201$",
     "Register an external database or another fixed address": r"main .*:5432 .*unchecked",
     "Wait until a service is healthy": r'"instance":"web-1".*"status":"passing"',

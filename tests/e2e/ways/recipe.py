@@ -46,7 +46,7 @@ class Changes(NamedTuple):
 
 
 class Recipe:
-    """One instance with a read-only token. Only its port and its waits differ from the page."""
+    """One instance with its service's token. Only its port and its waits differ from the page."""
 
     def __init__(self, site: Site, name: str, changes: Changes) -> None:
         self.name, self.changes, self._site = name, changes, site
@@ -59,7 +59,7 @@ class Recipe:
         *store, run = self._localize(page.code(name, "sh")).replace("\\\n", "").splitlines()
         applied = self._shell(" && ".join(store))
         assert applied.returncode == 0, applied.stdout
-        site.run("init", "client", str(site.directory), name, f"--read=config/{name}/")
+        site.run("init", "client", str(site.directory), name, f"--service={name}")
         variables = [
             f"KVSTORE_CONFIG={site.directory}/clients/{name}/client.yaml",
             f"PATH={PATH}",

@@ -199,7 +199,7 @@ class RestDocumentReads(Handlers):
     ) -> Response:
         """Read the layers of the current definition.
 
-        A poll's revision says nothing about other layers, so the poll ends if they are newer.
+        A poll's revision does not apply to other layers, so the poll ends if they are newer.
         """
         resolved, defined_at = await self._resolved(query, caller)
         if not (query.wait and query.revision):
