@@ -120,6 +120,7 @@ nav:
           - docs/reference/restarts.md
           - docs/reference/authentication.md
           - docs/reference/documents.md
+          - docs/reference/definitions.md
           - docs/reference/ways.md
           - docs/reference/programs.md
           - docs/reference/files.md

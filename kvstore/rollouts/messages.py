@@ -70,8 +70,8 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
 }
 """A canary with several doubts is listed under the first."""
 LINK_ADVICE: Final = (
-    "to link an instance to its registration, start it with 'kvstore run --service NAME', or name "
-    "the registration in its reports"
+    "to link an instance to its registration, start it with 'kvstore run --service NAME "
+    "--address HOST:PORT', or name the registration in its reports"
 )
 
 
@@ -167,7 +167,7 @@ def unmet_requirement(rollout: t.Rollout, status: t.RolloutStatusResponse) -> st
     if doubts := forecast.unmet_requirement(rollout, status):
         return (
             f"--require-traffic cannot be met: {_doubts(doubts)}; each canary must name its "
-            "registration, as with 'kvstore run --service', and get requests through a gateway"
+            "registration, as with 'kvstore run --address', and get requests through a gateway"
         )
     return ""
 

@@ -11,9 +11,10 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
+from kvstore.types.kv import PutRequest
 from kvstore.types.policy import SYSTEM_PREFIX
 from kvstore.types.reports import FILES_FORMAT, INSTANCE_PREFIX_BYTES_MAX, INSTANCE_PREFIXES_MAX
-from kvstore.util.quoting import command, escape_text
+from kvstore.util.quoting import command, escape_bytes, escape_text
 
 DEFINITIONS: Final = b"service-definitions/"
 HOST: Final = "{host}"
@@ -115,7 +116,7 @@ def _quoted(text: str) -> str:
     return f"'{escape_text(text[:INSTANCE_PREFIX_BYTES_MAX])}'"
 
 
-def service_name_problem(name: str) -> str:
+def _name_problem(name: str) -> str:
     """Return why a service of this name cannot have a definition, or an empty string."""
     return "" if _NAME.fullmatch(name) else f"invalid service name {_quoted(name)}; {_NAME_RULE}"
 
@@ -142,7 +143,7 @@ def checked_key(name: str) -> bytes:
     Raises:
         KvError: The name is invalid.
     """
-    if problem := service_name_problem(name):
+    if problem := _name_problem(name):
         raise KvError(Code.INVALID_ARGUMENT, problem)
     return definition_key(name)
 
@@ -159,16 +160,41 @@ def read_definition(value: bytes) -> Definition:
     Raises:
         ConfigError: The value is not a valid definition.
     """
+    try:
+        return _parsed(value)
+    except ValueError as error:
+        raise ConfigError(f"invalid service definition: {error}") from None
+
+
+def _parsed(value: bytes) -> Definition:
     if len(value) > DEFINITION_BYTES_MAX:
-        raise ConfigError(f"invalid service definition: it exceeds {DEFINITION_BYTES_MAX} bytes")
+        raise ValueError(f"it exceeds {DEFINITION_BYTES_MAX} bytes")
     try:
         definition = msgspec.json.decode(value, type=Definition)
     except (ValueError, RecursionError) as error:
-        problem = escape_text(str(error)[:INSTANCE_PREFIX_BYTES_MAX])
-    else:
-        if not (problem := definition.problem()):
-            return definition
-    raise ConfigError(f"invalid service definition: {problem}")
+        raise ValueError(escape_text(str(error)[:INSTANCE_PREFIX_BYTES_MAX])) from None
+    if problem := definition.problem():
+        raise ValueError(problem)
+    return definition
+
+
+def written_definition(put: PutRequest) -> Definition | None:
+    """Return the definition that a put stores, or None if it has no value to check.
+
+    Raises:
+        KvError: INVALID_DEFINITION.
+    """
+    if put.key == DEFINITIONS and not put.value:
+        return None  # A folder marker.
+    problem = _name_problem(put.key.removeprefix(DEFINITIONS).decode(errors="replace"))
+    if put.lease:
+        problem = "a definition must not expire; store it without a lease or TTL"
+    if not problem:
+        try:
+            return None if put.ignore_value else _parsed(put.value)
+        except ValueError as error:
+            problem = str(error)
+    raise ErrorKind.INVALID_DEFINITION.detailed(f"{escape_bytes(put.key)}: {problem}")
 
 
 def stored_definition(name: str, value: bytes | None) -> Definition:

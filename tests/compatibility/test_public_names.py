@@ -17,7 +17,7 @@ HELPERS = {
     "kvstore.client.op": {"BaseLease", "Data", "KvError", "as_bytes", "check_all_keys", "range_of"},
     "kvstore.client.pydantic_settings": {
         *("BaseConfigFeed", "ConfigView", "Data", "Model", "SettingsError", "Store"),
-        *("Layers", "connect", "run"),
+        *("Layers", "connect", "resolve_service", "run"),
     },
     "kvstore.errors": set(),
     "kvstore.testing": set(),

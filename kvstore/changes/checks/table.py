@@ -11,6 +11,7 @@ from kvstore.changes.checks import (
     deletions,
     gateway,
     inner_layers,
+    invalid_definitions,
     method,
     ownership,
     permissions,
@@ -41,6 +42,8 @@ RULES: Final = (
     # kind                         check                 level    override  unfinished
     Rule(Kind.NEIGHBOR,            deletions.CHECK,      ENDS,    None,     FAIL),
     Rule(Kind.OWNERSHIP,           ownership.CHECK,      ENDS,    None,     FAIL),
+    Rule(invalid_definitions.KIND, invalid_definitions.CHECK, ENDS, None,   FAIL,
+         ErrorKind.INVALID_DEFINITION, is_correctable=True),
     Rule(Kind.EMPTIED_LAYER,       inner_layers.CHECK,   REJECTS, FORCE,    WARN,
          ErrorKind.EMPTIES_LAYER, inner_layers.WORDING),
     Rule(Kind.SOURCE,              source.OBJECTION,     REJECTS, None,     FAIL),

@@ -170,9 +170,17 @@ def test_worker_names_its_service_in_its_reports_and_does_not_register(shop):
     with mock.patch.object(ReportSender, "_request", record):
         shop.cli("run --service shop --min-uptime 0s -- sleep 0.5")
     assert {each.service for each in reports if not each.remove} == {"shop"}
-    assert not shop.db.items("services/")
+    assert not list(shop.db.items("services/"))
     with pytest.raises(RejectedError, match="--zone describes an instance; add --address"):
         shop.cli("run --service shop --zone a -- true")
+
+
+def test_service_of_workers_is_down_only_if_a_route_needs_it(shop):
+    target = "/v1/instances/worker?prefix=config/shop/&session=s"
+    shop.rest("PUT", target, {"revision": 1, "service": "shop"})
+    assert "down" not in shop.cli("service list")
+    shop.db.put("gateway/routes/shop", "{service: shop, host: shop.test}")
+    assert "service shop is down" in shop.cli("service list")
 
 
 def test_caches_keep_the_layers_for_an_outage(shop, run):

@@ -24,6 +24,7 @@ from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.types.definitions import definition_key
 from kvstore.types.prefixes import ROUTES, SERVICES
 from kvstore.types.recent_traffic import RecentTraffic, recent_traffic
 from kvstore.types.service_health import (
@@ -318,6 +319,8 @@ class _Tally:
             suspect.layers |= dict.fromkeys(report.prefixes)
         # A running program that is not registered makes its service known, without instances.
         is_known = self._more or _service_name(key) in self._services
+        if not is_known and self._may_have_workers(report.service):
+            return
         if is_known and not (report.error or wants_layers):
             return
         if not (self._is_visible(key) and self._visibility.lists(b"", report.prefixes)):
@@ -333,6 +336,11 @@ class _Tally:
                 self._more = True
         if report.reads_files and layers in summary.layers and layers not in summary.file_layers:
             summary.file_layers.append(layers)
+
+    def _may_have_workers(self, service: str) -> bool:
+        """Return whether reports may name a service only for its layers, and never register."""
+        is_defined = self._machine.store.get(definition_key(service)) is not None
+        return is_defined and service not in self._routing.services
 
     def _add_target(self, service: str) -> None:
         """List a route's service even if it has no instances."""

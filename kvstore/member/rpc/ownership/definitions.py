@@ -8,27 +8,8 @@ from kvstore.store.auth.access import Access
 from kvstore.store.auth.delegation import manages_policy
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.policies import PolicyTable
-from kvstore.types.definitions import DEFINITIONS, Definition, read_definition, service_name_problem
+from kvstore.types.definitions import Definition, read_definition
 from kvstore.util.quoting import escape_bytes
-
-
-def checked_definition(put: t.PutRequest) -> Definition | None:
-    """Return the definition that a put stores, or None if it has no value to check.
-
-    Raises:
-        KvError: INVALID_DEFINITION.
-    """
-    if put.key == DEFINITIONS and not put.value:
-        return None  # A folder marker.
-    problem = service_name_problem(put.key.removeprefix(DEFINITIONS).decode(errors="replace"))
-    if put.lease:
-        problem = "a definition must not expire; store it without a lease or TTL"
-    if not problem:
-        try:
-            return None if put.ignore_value else read_definition(put.value)
-        except ConfigError as error:
-            problem = str(error).removeprefix("invalid service definition: ")
-    raise ErrorKind.INVALID_DEFINITION.detailed(f"{escape_bytes(put.key)}: {problem}")
 
 
 def check_readable(key: bytes, definition: Definition, access: Access) -> None:

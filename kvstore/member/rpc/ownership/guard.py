@@ -13,7 +13,6 @@ from kvstore.member.rpc.ownership.addresses import AddressIndex, service_of
 from kvstore.member.rpc.ownership.definitions import (
     check_readable,
     check_unprotected,
-    checked_definition,
 )
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
@@ -25,7 +24,7 @@ from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
-from kvstore.types.definitions import DEFINITIONS
+from kvstore.types.definitions import DEFINITIONS, written_definition
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.cycles import copy_of
@@ -89,10 +88,6 @@ class OwnershipGuard:
         Raises:
             KvError: A write would be rejected, or the check failed.
         """
-        # Root's plain writes stay literal, but its planned definitions must be valid too.
-        for each in operations:
-            if isinstance(each, t.PutRequest) and each.key.startswith(DEFINITIONS):
-                checked_definition(each)
         if operations := self._to_check(operations, identity):
             await self._check_in_time(operations, caller, identity)
 
@@ -169,7 +164,7 @@ class OwnershipGuard:
         access = machine.auth.access(identity.user)
         if isinstance(operation, t.DeleteRangeRequest):
             keys = _part(operation, DEFINITIONS)
-        elif operation.key.startswith(DEFINITIONS) and (new := checked_definition(operation)):
+        elif operation.key.startswith(DEFINITIONS) and (new := written_definition(operation)):
             check_readable(operation.key, new, access)
             keys = operation.key, b""
         else:

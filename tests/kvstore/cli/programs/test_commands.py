@@ -34,7 +34,8 @@ def test_run_passes_layers_and_forwards_the_exit_code(keys, run):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (["--service=web"], "--service requires --address"),
+        (["--service=web", "--tag=a"], "--tag describes an instance; add --address"),
+        (["--service=a/b"], "must not contain '/'"),
         (["--tag=a"], "--tag describes an instance; add --service"),
         (["--service=web", "--address=http://host"], "requires an address with a port"),
         (["--service=a/b", "--address=host:1"], "without '/'"),
@@ -86,9 +87,9 @@ def test_render_needs_a_prefix_only_for_keys(keys, run, tmp_path):
         assert run("render", "t.j2", "-")[:2] == (0, b"w:1")
     for source in ('{{ key("port", "80") }}', "{{ keys() }}"):
         (tmp_path / "t.j2").write_text(source)
-        assert "Missing option '--prefix'" in run("render", "t.j2", "-")[2]
-    assert "Missing option '--prefix'" in run("render", "--format=json", "-")[2]
-    assert "Missing option '--prefix'" in run("run", "true")[2]
+        assert "Missing option '--service' or '--prefix'" in run("render", "t.j2", "-")[2]
+    assert "Missing option '--service' or '--prefix'" in run("render", "--format=json", "-")[2]
+    assert "Missing option '--service' or '--prefix'" in run("run", "true")[2]
 
 
 def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
