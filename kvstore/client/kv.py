@@ -22,6 +22,7 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.errors import KvError
 from kvstore.types import calls
+from kvstore.types.definitions import DEFINITIONS, written_definition
 from kvstore.types.prefixes import changes_gateway, gateway_part
 
 
@@ -109,11 +110,13 @@ class KeyOperations:
         then: Sequence[t.RequestOp],
         otherwise: Sequence[t.RequestOp],
     ) -> None:
-        """Reject a prefix that covers its folder's neighbors, and a harmful change to gateways."""
+        """Reject a prefix with neighbors, an invalid definition, and harm to the gateways."""
         operations = [*then, *otherwise]
         for each in operations:
             if (request := each.request_delete_range) is not None:
                 await check_neighbors(self._transport.invoke, request, force="force=True")
+            elif (put := each.request_put) is not None and put.key.startswith(DEFINITIONS):
+                written_definition(put)
         if any(map(changes_gateway, operations)):
             batch = t.BatchRequest(list(when), _gateway_changes(then), _gateway_changes(otherwise))
             try:

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from kvstore import types as t
+from kvstore.client import op
 from tests.rules.changes.site import RejectedError
 
 KEY = "service-definitions/shop"
@@ -141,6 +142,7 @@ WRITES = {
     "put": lambda site: site.cli(f"put {KEY} '{{}}' --force"),
     "rest": lambda site: site.rest("PUT", f"/v1/kv/{KEY}", "{}"),
     "python": lambda site: site.python(lambda db: db.put(KEY, "{}")),
+    "txn": lambda site: site.python(lambda db: db.txn(then=[op.put(KEY, "{}")])),
     "apply": lambda site: site.python(lambda db: db.apply("service-definitions/", {"shop": "{}"})),
 }
 
