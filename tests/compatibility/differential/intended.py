@@ -27,5 +27,9 @@ INTENDED: Final[list[Intended]] = [
         "A bare 'db:' hides no section. The changelog lists this break.",
     ),
     Intended(r"^PUT /v1/service-definitions/", "The route is new."),
-    Intended(r"^kvstore service add ", "The command is new."),
+    Intended(
+        r"^kvstore team add ",
+        "A team also owns its definitions.",
+        added=r"\| service-definitions/.*\n",
+    ),
 ]

@@ -180,7 +180,7 @@ def define_both(site):
     define(site, "web-test", "base/", "test/web/", "test/own/", promoted="test/web/")
     define(site, "web", "base/", "live/web/", "live/own/", "hosts/{host}/", promoted="live/web/")
     define(site, "bare", "live/web/")
-    site.db.put(definition_key("broken"), "{")
+    site.client.put(definition_key("broken"), b"{")
 
 
 @rows(
