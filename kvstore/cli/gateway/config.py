@@ -2,7 +2,7 @@
 
 import difflib
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +19,8 @@ from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.param_types import encoded, option_group
+from kvstore.cli.common.text_type import Text
 from kvstore.cli.gateway.permissions import (
     read_document,
     read_documents,
@@ -30,20 +31,13 @@ from kvstore.cli.gateway.permissions import (
 from kvstore.client import Client, KvError, Store, op
 from kvstore.client.discovery.gateway_status import Gateway, gateways, wait_gateways
 from kvstore.client.lowlevel import run
-from kvstore.errors import ConfigError, ErrorKind
-from kvstore.routes.parsing.document_types import (
-    READERS,
-    SUFFIXES,
-    check,
-    key_of,
-    key_of_file,
-    name_of,
-)
+from kvstore.errors import ErrorKind
+from kvstore.routes.parsing.document_types import READERS, key_of, name_of
 from kvstore.tools.common.terminal import print_escaped
+from kvstore.tools.gitops.gateway_files import GatewayFiles
 from kvstore.types import BatchRequest, ChangeRequest, Compare, NoticeKind
 from kvstore.types.prefixes import GATEWAYS_TEXT, ROUTES_TEXT
 from kvstore.util.quoting import counted, escape_text
-from kvstore.util.text_encoding import decode_text
 
 SIMPLE: Final = ("simple",)
 
@@ -57,6 +51,18 @@ files_option: Final = click.option(
     metavar="FILE|DIR",
     help="A document, or a directory of *.yaml, *.yml and *.json documents. Repeatable.",
 )
+prune_options: Final = option_group(
+    click.option("--prune", is_flag=True, help="Delete the routes that have no file."),
+    click.option(
+        "--prefix",
+        type=Text(),
+        default="",
+        help="With --prune, delete only routes whose names begin with this, such as 'shop.'.",
+    ),
+    click.option(
+        "--all", "all_routes", is_flag=True, help="In place of --prefix, prune among all routes."
+    ),
+)
 force_option: Final = click.option(
     "--force", is_flag=True, help="Make the change even if it exposes a service or closes a route."
 )
@@ -69,17 +75,29 @@ wait_option: Final = click.option(
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @files_option
+@prune_options
 @wait_option
 @force_option
 @message_option
 @client_command
-def apply(client: Client, paths: tuple[Path, ...], *, wait: bool, force: bool) -> int:
+def apply(
+    client: Client,
+    paths: tuple[Path, ...],
+    prefix: str,
+    *,
+    prune: bool,
+    all_routes: bool,
+    wait: bool,
+    force: bool,
+) -> int:
     """Validate documents and store them atomically.
 
     Each file defines a route named after the file, or a consumer or issuer if it is in a directory
-    named consumers or issuers. Stored documents that have no file are left unchanged. For example,
-    routes/web.yaml adds a route that forwards shop.example.com/api/cart to the service web as
-    /v1/cart, with an added header:
+    named consumers or issuers. Stored documents that have no file are left unchanged, except the
+    routes that --prune deletes. It never deletes consumers or issuers.
+
+    For example, routes/web.yaml adds a route that forwards shop.example.com/api/cart to the service
+    web as /v1/cart, with an added header:
 
     \b
       service: web
@@ -92,8 +110,8 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool, force: bool) -
 
     Of a route's timeouts, gRPC calls ignore response and idle, and open WebSockets ignore all.
     """  # noqa: D301 - click does not wrap a paragraph that follows \b.
-    documents = read_files(paths)
     store = Store(client.transport)
+    documents = _desired(store, paths, prefix, prune=prune, all_routes=all_routes, force=force)
     _preview(store, documents, force=force)
     revisions = write(store, documents)
     return wait_until_applied(store, revisions) if wait else 0
@@ -101,11 +119,14 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool, force: bool) -
 
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @files_option
+@prune_options
 @client_command
-def diff(client: Client, paths: tuple[Path, ...]) -> int:
+def diff(
+    client: Client, paths: tuple[Path, ...], prefix: str, *, prune: bool, all_routes: bool
+) -> int:
     """Show what apply would change; exit with 1 on differences."""
-    documents = read_files(paths)
     store = Store(client.transport)
+    documents = _desired(store, paths, prefix, prune=prune, all_routes=all_routes, force=True)
     stored = read_documents(store, documents)
     _preview(store, documents, force=True)
     changed = False
@@ -116,9 +137,9 @@ def diff(client: Client, paths: tuple[Path, ...]) -> int:
         changed = True
         for line in difflib.unified_diff(
             _lines(item.value if item is not None else b""),
-            _lines(data),
+            _lines(data or b""),
             f"{name_of(key)} (stored)" if item is not None else "(not stored)",
-            name_of(key),
+            name_of(key) if data is not None else "(deleted)",
         ):
             print_escaped(line.removesuffix("\n"))
     return int(changed)
@@ -203,44 +224,32 @@ def _require_existing(store: Store, keys: Mapping[str, str]) -> None:
         raise click.ClickException("; ".join(map(_not_found, missing)))
 
 
-def read_files(paths: Iterable[Path]) -> dict[str, bytes]:
-    """Read and validate the documents in files and directories, and return them by key.
-
-    Raises:
-        ConfigError: Some documents are invalid. The message lists all of them.
-    """
-    sources: dict[str, Path] = {}
-    problems = []
-    documents = {}
-    for path in [*_files(each) for each in paths]:
-        key = key_of_file(path.absolute())
-        if key in sources:
-            problems.append(f"{path} and {sources[key]} both define {name_of(key)}; rename one")
-            continue
-        sources[key] = path
-        try:
-            documents[key] = path.read_bytes()
-            # A file has fewer valid encodings than the stored documents that ``check`` reads.
-            decode_text(documents[key], str(path))
-            check(key, documents[key], str(path))
-        except OSError as error:
-            problems.append(f"{path}: {error.strerror}")
-        except ConfigError as error:
-            problems.append(str(error))
-    if problems or not sources:
-        no_documents = f"no documents found; expected files ending in {', '.join(SUFFIXES)}"
-        raise ConfigError("\n".join(problems) or no_documents)
-    return documents
+def _desired(
+    store: Store, paths: Iterable[Path], prefix: str, *, prune: bool, all_routes: bool, force: bool
+) -> dict[str, bytes | None]:
+    """Return the files' documents by key, and None for each route that ``--prune`` deletes."""
+    if (prefix or all_routes) and not prune:
+        raise click.UsageError("--prefix and --all require --prune")
+    if prune and bool(prefix) == all_routes:
+        raise click.UsageError(
+            "--prune requires either --prefix, such as --prefix shop., or --all for all routes"
+        )
+    if "/" in prefix:
+        raise click.UsageError("--prefix is the start of the routes' names, so it has no slash")
+    files = GatewayFiles(paths)
+    pruned = []
+    if prune:
+        with reading(ROUTES_TEXT + prefix):
+            items = list(store.items(ROUTES_TEXT + prefix))
+        stored = [item.key_bytes.decode(errors="replace") for item in items]
+        pruned = files.pruned(prefix, stored, force=force)
+    for warning in files.warnings:
+        print_escaped(f"warning: {warning}", is_error=True)
+    return {**files.documents, **dict.fromkeys(pruned)}
 
 
-def _files(path: Path) -> Sequence[Path]:
-    if not path.is_dir():
-        return [path]
-    return sorted(file for file in path.rglob("*") if file.suffix in SUFFIXES and file.is_file())
-
-
-def write(store: Store, documents: Mapping[str, bytes]) -> dict[str, int]:
-    """Store documents in one transaction and print the outcome for each.
+def write(store: Store, documents: Mapping[str, bytes | None]) -> dict[str, int]:
+    """Store or delete documents in one transaction and print the outcome for each.
 
     Returns:
         The revision at which each key got its current value.
@@ -264,7 +273,10 @@ def write(store: Store, documents: Mapping[str, bytes]) -> dict[str, int]:
         if revision:
             break
     for key, item in stored.items():
-        outcome = "unchanged" if key in unchanged else "created" if item is None else "changed"
+        if documents[key] is None:
+            outcome = "deleted"
+        else:
+            outcome = "unchanged" if key in unchanged else "created" if item is None else "changed"
         print_escaped(f"{name_of(key)} {outcome}")
     return {key: unchanged.get(key, revision) for key in documents}
 

@@ -1,5 +1,6 @@
 """The ``kvstore gateway`` commands that manage documents and consumers."""
 
+import subprocess
 from io import BytesIO
 from types import SimpleNamespace
 
@@ -223,3 +224,85 @@ def test_public_issuer_cannot_grant_groups_to_every_token(run, db, tmp_path):
     assert (code, "groups: any customer of" in err, db.get("gateway/issuers/ci")) == (1, True, None)
     file.write_text(issuer + "claims: {groups: repository_owner_id}\n")
     assert run("gateway", "apply", "-f", str(file))[0] == 0
+
+
+def routes(db):
+    return [item.key.removeprefix("gateway/routes/") for item in db.items("gateway/routes/")]
+
+
+@pytest.fixture
+def team(run, tmp_path):
+    """A folder with the route shop.a, and a store that also has shop.b and others' documents."""
+    (tmp_path / "consumers").mkdir()
+    (tmp_path / "consumers/shop.ci.yaml").write_text("groups: [a]\n")
+    for name in ("shop.a", "shop.b", "shopping.c"):
+        (tmp_path / f"{name}.yaml").write_text(f"host: {name}.test\nservice: shop\n")
+    assert run("gateway", "apply", "-f", str(tmp_path))[0] == 0
+    for name in ("consumers/shop.ci", "shop.b", "shopping.c"):
+        (tmp_path / f"{name}.yaml").unlink()
+    return "-f", str(tmp_path), "--prune"
+
+
+def test_prune_deletes_only_routes_with_the_prefix_in_the_same_revision(run, db, team, tmp_path):
+    code, out, _ = run("gateway", "diff", *team, "--prefix=shop.")
+    assert code == 1
+    assert out.startswith(b"--- routes/shop.b (stored)\n+++ (deleted)\n")
+    (tmp_path / "shop.a.yaml").write_text("host: new.test\nservice: shop\n")
+    before = db.put("other", "")
+    code, out, _ = run("gateway", "apply", *team, "--prefix=shop.")
+    assert (code, out) == (0, b"routes/shop.a changed\nroutes/shop.b deleted\n")
+    assert db.put("other", "") == before + 2
+    assert routes(db) == ["shop.a", "shopping.c"]
+    assert run("gateway", "diff", *team, "--prefix=shop.")[0] == 0
+    assert run("gateway", "apply", *team, "--all")[0] == 0
+    assert routes(db) == ["shop.a"]
+    assert db.get("gateway/consumers/shop.ci") is not None
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ([], "requires either --prefix"),
+        (["--prefix="], "requires either --prefix"),
+        (["--prefix=shop.", "--all"], "requires either --prefix"),
+        (["--prefix=gateway/routes/"], "has no slash"),
+        (["--prefix=shop", "--force"], "also covers shopping.c"),
+        (["--prefix=shopping."], "no route with this prefix"),
+    ],
+)
+def test_prune_with_a_doubtful_prefix_is_rejected(run, db, team, options, problem):
+    code, _, err = run("gateway", "apply", *team, *options)
+    assert code == 2
+    assert problem in err
+    assert len(routes(db)) == 3
+
+
+def test_prune_that_opens_a_path_needs_force(run, db, team):
+    db.put(
+        "gateway/routes/shop.b", "host: shop.a.test\npath: /x\nservice: shop\nallow: {groups: [a]}"
+    )
+    assert run("gateway", "apply", *team, "--prefix=shop.")[0] == 1
+    assert "shop.b" in routes(db)
+    assert run("gateway", "apply", *team, "--prefix=shop.", "--force")[0] == 0
+    assert "shop.b" not in routes(db)
+
+
+@pytest.mark.parametrize("rule", ["shop.b.yaml", "local/"])
+def test_prune_keeps_a_route_whose_file_git_ignores(run, db, team, tmp_path, rule):
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    (tmp_path / ".gitignore").write_text(f"{rule}\n*.json\n")
+    if rule == "local/":
+        (tmp_path / "local").mkdir()
+        (tmp_path / "local/shop.b.yaml").write_text("service: other\n")
+    code, _, err = run("gateway", "apply", *team, "--all")
+    assert code == 0
+    assert "not pruning routes/shop.b: its file is skipped or ignored" in err
+    assert routes(db) == ["shop.a", "shop.b"]
+
+
+def test_folder_from_a_config_map_is_read_once(run, db, tmp_path):
+    (version := tmp_path / "..2027_01_09_13_00_00.123").mkdir()
+    (version / "shop.yaml").write_text("host: a.test\nservice: shop\n")
+    (tmp_path / "..data").symlink_to(version.name)
+    (tmp_path / "shop.yaml").symlink_to("..data/shop.yaml")
+    assert run("gateway", "apply", "-f", str(tmp_path))[:2] == (0, b"routes/shop created\n")
