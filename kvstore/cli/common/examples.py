@@ -62,6 +62,8 @@ EXAMPLES: Final = {
     "gateway delete": "kvstore gateway delete web",
     "gateway consumer add": "kvstore gateway consumer add billing --group internal",
     "gateway consumer add-key": "kvstore gateway consumer add-key billing",
+    "gateway consumer list": "kvstore gateway consumer list",
+    "gateway consumer remove-key": "kvstore gateway consumer remove-key billing 6b51d431",
     "agent": "kvstore agent --listen 127.0.0.1:8500 --data-dir ./agent",
     "role add": "kvstore role add shop",
     "role grant-permission": "kvstore role grant-permission shop readwrite --prefix config/shop/",

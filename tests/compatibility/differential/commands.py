@@ -183,6 +183,7 @@ NOT_COMPARED: Final = {
     ),
     "depends on the machine's load": ("doctor", "top"),
     "needs a second cluster": ("import", "make-mirror"),
+    "the previous release has no key IDs": ("gateway consumer list", "gateway consumer remove-key"),
 }  # fmt: skip
 """The other commands, by reason. ``test_surface.py`` checks their flags."""
 

@@ -1,5 +1,6 @@
 """The ``kvstore gateway`` commands that manage documents and consumers."""
 
+import json
 import subprocess
 from io import BytesIO
 from types import SimpleNamespace
@@ -306,3 +307,22 @@ def test_folder_from_a_config_map_is_read_once(run, db, tmp_path):
     (tmp_path / "..data").symlink_to(version.name)
     (tmp_path / "shop.yaml").symlink_to("..data/shop.yaml")
     assert run("gateway", "apply", "-f", str(tmp_path))[:2] == (0, b"routes/shop created\n")
+
+
+def test_listed_key_can_be_removed_and_replaced(run, db):
+    consumer = ("gateway", "consumer")
+    key = run(*consumer, "add", "ada", "--group=a", "--note=laptop", "--expires=2099-01-31")[1]
+    key_id = digest(key.strip()).hex()[:8]
+    db.put("gateway/consumers/bob", "groups: [b]")
+    ada, bob = json.loads(run(*consumer, "list", "-w", "json")[1])["consumers"]
+    assert bob == {"name": "bob", "groups": ["b"], "keys": []}
+    rows = [
+        line.replace("|", "").split() for line in run(*consumer, "list")[1].decode().splitlines()
+    ]
+    assert ["ada", "a", key_id, "laptop", ada["keys"][0]["added"], "2099-01-31"] in rows
+    assert ["bob", "b"] in rows
+    assert run(*consumer, "remove-key", "ada", key_id)[0] == 0
+    assert read_consumer("ada", db.get("gateway/consumers/ada").value).keys == ()
+    assert "no key has this ID" in run(*consumer, "remove-key", "ada", key_id)[2]
+    assert run(*consumer, "add-key", "ada", "--expires=2020-01-01")[:2] == (2, b"")
+    assert run(*consumer, "add-key", "ada")[0] == 0

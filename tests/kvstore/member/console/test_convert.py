@@ -109,3 +109,17 @@ def test_consumer_gets_the_hash_of_a_new_key():
         assert each["key"] not in second["document"]
     with pytest.raises(KvError, match="expected a date"):
         add_key(expires="soon")
+
+
+def test_consumer_keys_are_listed_and_removed():
+    def convert(name, document, **fields):
+        body = json.dumps({"document": b64encode(document.encode()).decode(), **fields}).encode()
+        return json.loads(asyncio.run(Converter().apply_rule(name, body)).body)
+
+    added = convert("consumer-key", "groups: [a]\n", note="laptop")
+    [key] = convert("consumer-keys", added["document"])["keys"]
+    assert (key["id"], key["note"]) == (hash_of_key(added["key"])[:8], "laptop")
+    removed = convert("consumer-without-key", added["document"], id=key["id"])["document"]
+    assert convert("consumer-keys", removed) == {"keys": []}
+    with pytest.raises(KvError, match="no key has this ID"):
+        convert("consumer-without-key", removed, id=key["id"])
