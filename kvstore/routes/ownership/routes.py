@@ -4,14 +4,13 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from kvstore.routes.ownership.writer import Writer
+from kvstore.routes.ownership.writer import INTERNAL, Writer
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.matchers import PathPattern
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
 from kvstore.types.prefixes import ROUTES_TEXT
 from kvstore.types.teams import team_of
 
-_INTERNAL: Final = ".internal"
 _IP_ADDRESS: Final = re.compile(r"[\d.]+|\[.*\]")
 _ASK_ROOT: Final = "choose another host, or ask root to set this route's host and path"
 
@@ -85,21 +84,8 @@ class RouteOwnership:
         return ""
 
     def service_objection(self, writer: Writer, service: str) -> str:
-        """Return why a user may not register or route to a service, or an empty string.
-
-        A service's name is a host, which routes without a host stop serving once it is known.
-        """
-        if service.lower() in self._services or not writer.is_domain_name(service):
-            return ""
-        for other, _ in self._hostless:
-            if not self._is_own(writer, service, other):
-                team = writer.team_of(service)
-                return (
-                    f"service {service} would take the requests for that host from route {other}, "
-                    f"which has no host; use a name without another dot after {team} or ask root "
-                    f"to create a route to this service, or to give route {other} its hosts"
-                )
-        return ""
+        """Return why a user may not register or route to a service, or an empty string."""
+        return "" if service.lower() in self._services else writer.new_service_problem(service)
 
     def _host_problem(self, writer: Writer, route: str, host: bytes) -> str:
         text = host.decode()
@@ -125,7 +111,7 @@ class RouteOwnership:
         Methods and headers are not compared, because a CORS preflight has neither route's.
         """
         text = host.decode()
-        if text.endswith(_INTERNAL) and writer.may_register(text.removesuffix(_INTERNAL)):
+        if text.endswith(INTERNAL) and writer.may_register(text.removesuffix(INTERNAL)):
             return ""
         for other, served in self._hostless:
             if other != route and _overlap(path, served) and not self._is_own(writer, route, other):
@@ -146,7 +132,7 @@ class RouteOwnership:
 
     def _may_call_others(self, writer: Writer, route: str, host: str) -> bool:
         """Return whether callers reach another's service through a host, now or once it starts."""
-        service = host.removesuffix(_INTERNAL)
+        service = host.removesuffix(INTERNAL)
         if named := self._services.get(service):
             return not all(map(writer.may_register, named))
         # Calls by path, such as http://gateway/cart/, use a short name or an address.

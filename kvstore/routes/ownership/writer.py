@@ -1,10 +1,14 @@
 """A user's write permissions, in terms of services and teams."""
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvstore.types.prefixes import SERVICES
 from kvstore.types.teams import team_of
+
+INTERNAL: Final = ".internal"
+NAME_BYTES_MAX: Final = 200
+"""A service's name and its suffix must fit a host name, and every gateway's status repeats it."""
 
 
 class Writer(NamedTuple):
@@ -31,10 +35,18 @@ class Writer(NamedTuple):
         """Return the prefix of the team that owns a name, or an empty string."""
         return team_of(name, self.teams)
 
-    def is_domain_name(self, service: str) -> bool:
-        """Return whether a team's service has a dot after its prefix, like ``shop.example.com``."""
-        team = self.team_of(service)
-        return bool(team) and "." in service.removeprefix(team)
+    def new_service_problem(self, service: str) -> str:
+        """Return why a team may not give a name to a new service, or an empty string."""
+        if not self.team_of(service):
+            return ""
+        if len(service.encode()) > NAME_BYTES_MAX:
+            return f"a new service's name has at most {NAME_BYTES_MAX} bytes; choose a shorter one"
+        if service.lower().endswith(INTERNAL):
+            return (
+                f"callers use that host for the service {service[: -len(INTERNAL)]}; choose a name "
+                f"that does not end in {INTERNAL}"
+            )
+        return ""
 
     def is_same_team(self, name: str, other: str) -> bool:
         """Return whether one team owns both names."""

@@ -152,8 +152,9 @@ class KnownServices:
         service = self.by_host.get(host)
         if service:
             return service.name, True
-        if host in self.short_hosts:
-            return host.decode("latin-1"), True
+        label = host.removesuffix(b"." + self.suffix.encode())
+        if label in self.short_hosts or host in self.short_hosts:
+            return label.decode("latin-1"), True
         name, _, suffix = host.decode("latin-1").partition(".")
         if suffix and suffix == self.suffix:
             return name, True

@@ -188,14 +188,17 @@ class RoutingTable:
         return None if is_hidden else route
 
     def called_host(self, host: bytes) -> str:
-        """Return the service that a host names, or an empty string.
+        """Return the service that a host names before any route without a host, or "".
 
         The service must exist or have existed, since ``gateway.internal`` may name the gateway.
+        A dotted name without the suffix comes after those routes, since ``shop.io`` may be a site.
         """
+        label = host.removesuffix(b"." + self.services.suffix.encode())
+        if label == host and b"." in host:
+            return ""
         name = self.called(host, ())[0]
         if not name or host in self.services.by_host:
             return name
-        label = host.removesuffix(b"." + self.services.suffix.encode())
         is_known = label in self.services.short_hosts or label in self.routes.service_hosts
         return name if is_known or any(name in it.words for it in self.invalid.values()) else ""
 

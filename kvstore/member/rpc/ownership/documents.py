@@ -1,6 +1,7 @@
 """The check of routes and consumers, which runs on a thread because it parses them."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final
 
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.member.rpc.ownership.addresses import service_of
@@ -13,6 +14,8 @@ from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
 from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.quoting import escape_text
+
+_SHOWN_BYTES_MAX: Final = 256
 
 type _Parsed = dict[bytes, tuple[bytes, GatewayRoute | InvalidRoute]]
 
@@ -57,7 +60,7 @@ class DocumentCheck:
                 # An invalid document blocks the requests and tokens that it may be about.
                 return ErrorKind.INVALID_GATEWAY_DOCUMENT.detailed(escape_text(str(error)))
             if objection:
-                text = f"{key.decode(errors='replace')}: {objection}"
+                text = f"{key[:_SHOWN_BYTES_MAX].decode(errors='replace')}: {objection}"
                 return ErrorKind.PERMISSION_DENIED.detailed(escape_text(text))
         return None
 

@@ -152,7 +152,7 @@ class OwnershipGuard:
             elif each.key.startswith(SERVICES):
                 self._check_instance(each, writer, write)
                 service = service_of(each.key)
-                if writer.is_domain_name(service) and service not in self._addresses.services():
+                if writer.new_service_problem(service) and not self._has_registered(service):
                     documents.append(each)
             elif not each.key.startswith(DEFINITIONS):
                 documents.append(each)
@@ -172,6 +172,11 @@ class OwnershipGuard:
         if keys and machine.policies.requires_rollouts:
             for key, stored in (await self._values(*keys)).items():
                 check_unprotected(key, stored, new, machine.policies, access)
+
+    def _has_registered(self, service: str) -> bool:
+        """Return whether a service has instances, or has had one since the last compaction."""
+        prefix = SERVICES + service.encode() + b"/"
+        return bool(self._access.store.known_keys(prefix, True, prefix_end(prefix), 1))
 
     def _check_instance(self, put: t.PutRequest, writer: Writer, write: Coverage) -> None:
         address = canonical_address(put.key, put.value)

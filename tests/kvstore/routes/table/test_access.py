@@ -192,6 +192,8 @@ def test_source_of_an_inherited_rule_is_named_except_to_the_public() -> None:
         ("gateway.internal/api/x", False, "api"),
         ("host.docker.internal/api/x", False, "api"),
         ("shop.internal/api/x", True, "api"),
+        ("shop.io/x", False, "rest"),
+        ("shop.io.internal/x", False, 503),
     ],
 )
 def test_route_without_a_host_takes_no_call_to_another_service(
@@ -201,7 +203,7 @@ def test_route_without_a_host_takes_no_call_to_another_service(
         api="{service: web, path: /api/*, allow: {groups: [a]}}",
         rest="{service: shop, path: /*}",
         unborn="{service: Unborn, host: a.test}",
-    ).with_short_hosts(frozenset([b"gone"]))
+    ).with_short_hosts(frozenset([b"gone", b"shop.io"]))
     head = build_request_head("GET", f"http://{url}", ())
     decision = table.decide(head, 0, is_public=is_public)
     is_routed = isinstance(decision, Decision)

@@ -8,6 +8,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
+from kvstore.routes.ownership.writer import NAME_BYTES_MAX
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.ownership.support import add_teams, requests
 from tests.kvstore.member.rpc.rollouts.support import planned, start
@@ -50,21 +51,33 @@ async def test_every_call_that_writes_is_checked(cluster: Cluster) -> None:
 
 
 @scenario(1, size=1)
-async def test_service_name_takes_no_host_from_a_route_without_one(cluster: Cluster) -> None:
+async def test_new_name_is_short_and_names_no_other_service(cluster: Cluster) -> None:
     host = cluster[0]
     root, shop, _ = await add_teams(host)
-    await host.put(b"gateway/routes/shop.any", b"{service: shop.a, path: /a/*}", caller=root)
-    await host.put(b"services/shop.api.v1/1", ADDRESS, caller=shop)
     await host.put(b"gateway/routes/site", b"{service: web, path: /*}", caller=root)
-    instance, route = b"services/shop.example.com/1", b"{service: shop.example.com, by_name: true}"
-    for key, value in ((instance, ADDRESS), (instance, b"{"), (ROUTE, route)):
+    longest = b"shop.".ljust(NAME_BYTES_MAX, b"a")
+    for key, value, problem in (
+        (b"services/shop.Internal/1", ADDRESS, "that host for the service shop;"),
+        (b"services/shop.a.internal/1", b"{", "that host for the service shop.a;"),
+        (ROUTE, b"{service: shop.internal, by_name: true}", "does not end in .internal"),
+        (b"services/%ba/1" % longest, ADDRESS, "at most 200 bytes"),
+    ):
         for method, request in requests(key, value):
-            with pytest.raises(KvError, match="take the requests for that host from route site"):
+            with pytest.raises(KvError, match=problem):
                 await host.call(method, request, shop)
-    for service in (b"shop.cart", b"shop.api-v2", b"shop.api.v1"):
-        await host.put(b"services/%b/2" % service, ADDRESS, caller=shop)
-    await host.put(ROUTE, route, caller=root)
-    await host.put(instance, ADDRESS, caller=shop)
+    for service in (b"shop.io", b"shop.example.com", longest):
+        await host.put(b"services/%b/1" % service, ADDRESS, caller=shop)
+
+
+@scenario(1, size=1)
+async def test_existing_service_always_registers(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    await host.put(ROUTE, b"{service: shop.a.internal, by_name: true}", caller=root)
+    await host.put(b"services/shop.a.internal/1", ADDRESS, caller=shop)
+    await host.put(b"services/shop.internal/1", ADDRESS, caller=root)
+    await host.call("delete_range", t.DeleteRangeRequest(b"services/shop.internal/1"), root)
+    await host.put(b"services/shop.internal/2", ADDRESS, caller=shop)
 
 
 @scenario(1, size=1)
