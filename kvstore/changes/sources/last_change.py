@@ -16,6 +16,7 @@ from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text
 
+_REVISION_DIGITS_MAX = 19
 _PAGE_CHANGES = 64
 
 
@@ -38,7 +39,9 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
     for rollout in (await PrefixActivity.read(host.send, prefix)).rollouts:
         raise conflict(ErrorKind.ROLLOUT_IN_PROGRESS, f"nothing was undone: {describe(rollout)}")
     if last is None:
-        advice = f"; to undo a revision, use 'kvstore revert {int(name)}'" if name.isdigit() else ""
+        advice = ""
+        if name.isdigit() and len(name) <= _REVISION_DIGITS_MAX:
+            advice = f"; to undo a revision, use 'kvstore revert {int(name)}'"
         raise conflict(
             ErrorKind.SOURCE_NOT_FOUND, f"no change of {escape_bytes(name)} is known{advice}"
         )

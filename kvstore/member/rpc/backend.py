@@ -52,6 +52,9 @@ _POLICY_CHANGED: Final = ErrorKind.POLICY_CHANGED.error()
 _CLOCK_ERROR_SECONDS: Final = 0.002
 """uvloop rounds its clock down to milliseconds; a caller's deadline must never expire early."""
 
+ADMISSIONS_MAX: Final = 32
+"""How often a write is proposed again, before its deadline, because users or tokens changed."""
+
 _LEARNERS: Final = {row.request: row.learners for row in CALLS}
 
 AnyRead = (
@@ -252,7 +255,7 @@ class Backend:
         finish: Callable[[Any], None] | None = None,
         *,
         identity: Identity = ANONYMOUS,
-        admissions_left: int = 2,
+        admissions_left: int = ADMISSIONS_MAX,
         metadata: WriteMetadata = NO_METADATA,
         deadline: float = 0.0,
     ) -> None:
@@ -294,8 +297,8 @@ class Backend:
         if rejection == _POLICY_CHANGED and self.on_policy_changed is not None:
             self.on_policy_changed(proposal)
             return True
-        left = proposal.admissions_left
-        if not (left and self.authorizer.is_stale(proposal.identity, rejection)):
+        may_retry = proposal.admissions_left and self.loop.time() < proposal.deadline
+        if not (may_retry and self.authorizer.is_stale(proposal.identity, rejection)):
             return False
         # The command had no effect, and the local state includes the change that rejected it.
         call = proposal.body, proposal.caller, proposal.reply
@@ -315,6 +318,7 @@ class Backend:
             identity=identity,
             admissions_left=proposal.admissions_left - 1,
             metadata=proposal.metadata,
+            deadline=proposal.deadline,
         )
 
     def read(self, caller: CallContext, reply: Reply[Any], then: Callable[[], None]) -> None:

@@ -260,6 +260,14 @@ class AuthStore:
         """Return the team that owns a service's, group's or token's name, or "" if none does."""
         return team_of(name, self.teams())
 
+    def team_of_user(self, principal: str) -> str:
+        """Return the team that created a token, or a user's first team. Root has none."""
+        token = self.services.token_of(principal)
+        if token is not None and token.team:
+            return token.team
+        teams = self.access(principal).teams
+        return teams[0] if teams and not self.is_root(principal) else ""
+
     def _granted(self, roles: Iterable[str]) -> list[Permission]:
         records = [self._roles[role] for role in roles if role in self._roles]
         return [*record.permissions for record in records]

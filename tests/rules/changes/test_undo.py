@@ -53,6 +53,7 @@ LAST = Rule(
         ),
         Rejected("part of a name", "node", "no change of node is known", kind="source_not_found"),
         Rejected("revision", "4", "kvstore revert 4", kind="source_not_found"),
+        Rejected("long number", "9" * 5000, "is known", kind="source_not_found"),
         Rejected("empty prefix", "", "the prefix is empty", kind="invalid_prefix"),
     ],
 )

@@ -17,15 +17,16 @@ from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.planning.described import document_changes
-from kvstore.errors import ErrorKind
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.host import MemberHost, MemberParts
 from kvstore.member.rpc.documents.worker import drive
+from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.schemas.workers import Workers
+from kvstore.store.auth.identity import Identity
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8
@@ -53,9 +54,12 @@ class DocumentEditor:
         self._parts = MemberParts(access, merged, reports, InstanceReaders(access, reports))
         self._access = access
         self._workers = workers
-        self._pending = 0
+        self._pending = RequestPool(PENDING_MAX, "document requests")
         self._running = asyncio.Semaphore(RUNNING_MAX)
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._own_locks: WeakValueDictionary[tuple[str, bytes], asyncio.Lock]
+        self._own_locks = WeakValueDictionary()
+        self._own_turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def read(
         self, rpc: object, prefix: bytes, text_format: str, caller: CallContext
@@ -64,7 +68,7 @@ class DocumentEditor:
         check_prefix(prefix)
         identity = await self._access.admit(t.PrefixStateRequest(prefix), caller)
         host = MemberHost(self._parts, rpc, caller, identity)
-        async with self._exclusive(prefix):
+        async with self._exclusive(prefix, identity):
             work = partial(_stored_text, host, prefix, text_format)
             return await drive(self._workers, caller.address, work)
 
@@ -115,7 +119,7 @@ class DocumentEditor:
             return convert(await engine.run(host, request))
 
         # A batch reads no prefix, and conflicts with nothing.
-        async with nullcontext() if request.batch else self._exclusive(prefix):
+        async with nullcontext() if request.batch else self._exclusive(prefix, identity):
             if not host.has_time():
                 raise contended()
             past = request.revert
@@ -124,18 +128,20 @@ class DocumentEditor:
             return await drive(self._workers, caller.address, work, lambda: host.is_quick)
 
     @asynccontextmanager
-    async def _exclusive(self, prefix: bytes) -> AsyncIterator[None]:
-        """Wait for this member's other requests for a prefix, which would invalidate the plan."""
-        if self._pending >= PENDING_MAX:
-            error = ErrorKind.TOO_MANY_REQUESTS.error()
-            error.hint = f"a member accepts {PENDING_MAX} document requests at a time; retry later"
-            raise error
-        self._pending += 1
-        try:
-            async with self._locks.setdefault(prefix, asyncio.Lock()), self._running:
+    async def _exclusive(self, prefix: bytes, identity: Identity) -> AsyncIterator[None]:
+        """Wait for this member's other requests for a prefix, which would invalidate the plan.
+
+        An owner's requests first wait for each other, so that few are ahead of another owner's.
+        """
+        owner = owner_of(self._access.backend.machine.auth, identity)
+        with self._pending.place(owner):
+            async with (
+                self._own_locks.setdefault((owner, prefix), asyncio.Lock()),
+                self._own_turns.setdefault(owner, asyncio.Semaphore(RUNNING_MAX)),
+                self._locks.setdefault(prefix, asyncio.Lock()),
+                self._running,
+            ):
                 yield
-        finally:
-            self._pending -= 1
 
 
 async def _stored_text(host: MemberHost, prefix: bytes, text_format: str) -> StoredText:

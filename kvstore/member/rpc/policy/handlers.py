@@ -18,6 +18,7 @@ from kvstore.member.rpc.checks.secret_files import secret_policy_warnings
 from kvstore.member.rpc.checks.secret_holders import check_secret_policy
 from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, reported_layers
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
 from kvstore.member.rpc.policy.delegated import takeover_warnings
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
@@ -67,7 +68,7 @@ class PolicyHandlers:
         self._checker = checker
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)
-        self._scans = 0
+        self._scans = RequestPool(SCANS_MAX, "policy changes and validations")
 
     def policy_set(
         self, request: t.PolicySetRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
@@ -373,20 +374,16 @@ class PolicyHandlers:
         """Catch up and authorize a call, then run its work within the limits for scans."""
 
         async def limited(identity: Identity) -> t.Record:
-            if self._scans >= SCANS_MAX:
-                raise ErrorKind.TOO_MANY_REQUESTS.error()
-            self._scans += 1
             try:
-                async with asyncio.timeout(SCAN_SECONDS_MAX):
-                    return await work(identity)
+                with self._scans.place(owner_of(self._backend.machine.auth, identity)):
+                    async with asyncio.timeout(SCAN_SECONDS_MAX):
+                        return await work(identity)
             except TimeoutError:
                 error = ErrorKind.TIMEOUT.unknown_outcome()
                 error.hint = (
                     f"validation took more than {SCAN_SECONDS_MAX:g} s; use a longer prefix"
                 )
                 raise error from None
-            finally:
-                self._scans -= 1
 
         def admitted(identity: Identity) -> None:
             self._tasks.start(limited(identity), reply)

@@ -15,7 +15,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.documents.keys import is_lock_key
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.rpc.backend import Backend, PendingProposal
+from kvstore.member.rpc.backend import ADMISSIONS_MAX, Backend, PendingProposal
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError, quota_exceeded
@@ -158,7 +158,7 @@ class WriteGuard:
             write.reply,
             identity=write.identity,
             # Admitting the caller again would not check the root role again.
-            admissions_left=0 if write.needs_root else 2,
+            admissions_left=0 if write.needs_root else ADMISSIONS_MAX,
             metadata=write.metadata,
             deadline=write.deadline,
         )

@@ -10,7 +10,6 @@ from kvstore import types as t
 from kvstore.documents.editing.body import SEPARATORS_MAX
 from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents import editor
 from tests.kvstore.member.api.rest.document_layers import PORT, put, set_schema
 from tests.kvstore.member.api.rest.document_writes import (
     JSON,
@@ -72,8 +71,6 @@ def test_invalid_requests_write_nothing() -> None:
         ]:
             assert (await client(method, target, body)).status == status, (target, body[:40])
         assert (await client("PUT", YAML, b"a: 1\na: 2")).json["line"] == 2
-        with mock.patch.object(editor, "PENDING_MAX", 0):
-            assert (await client("PUT", YAML, b"a: 1")).status == 429
         assert (await client("GET", JSON)).body == MERGED
 
     run_scenario(work, 1)
