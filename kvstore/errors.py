@@ -315,6 +315,7 @@ class ErrorKind(enum.Enum):
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
+    STALE_CHECK = (Code.ABORTED, "kvstore: keys changed after the write was checked; retry it")
     INVALID_CREDENTIAL = (Code.INVALID_ARGUMENT, "kvstore: invalid token or issuer")
     NAME_TAKEN = (
         Code.FAILED_PRECONDITION,

@@ -4,7 +4,7 @@ A command is a MessagePack array. Format 1 holds one command, and format 2 holds
 
     [1, member u64, incarnation u64, sequence u64, low_watermark u64, kind u8, user str,
      auth_revision i64, body, time i64 (, policy_revision i64, message str, commit str
-     (, [[key, hint], ...]))]
+     (, [[key, hint], ...] (, [revision, policy_revision, [[detail, key, range_end], ...]])))]
 
     [2, ...the same fields, with the first command's sequence..., [body, body, ...], time (, ...)]
 
@@ -23,7 +23,8 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 - ``time`` is in Unix milliseconds, and becomes the timestamp of the resulting revisions. The leader
   bounds it by the voters' clocks. It was added with state format 3.
 - The remaining fields are the ``WriteMetadata``, and are omitted if all of them are empty. Empty
-  hints are always omitted, because members without state format 7 reject that field.
+  fields at their end are always omitted, because the hints need state format 7, and the conflict
+  ranges need state format 10.
 """
 
 import enum
@@ -55,6 +56,20 @@ Hints = tuple[tuple[bytes, str], ...]
 """Keys and their new hints."""
 
 
+class ConflictRanges(msgspec.Struct, frozen=True, gc=False, array_like=True):
+    """What the checks of a write have read (``kvstore/store/apply/conflicts.py``).
+
+    Attributes:
+        revision: The write is rejected with STALE_CHECK if a later revision changed the ranges.
+        policy_revision: The same for the policies of their keys.
+        ranges: Each has a ``Detail`` (``kvstore/store/mvcc/footprint.py``), a key and a range end.
+    """
+
+    revision: int
+    policy_revision: int
+    ranges: tuple[tuple[int, bytes, bytes], ...]
+
+
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
     """The policy revision, the attribution and the hints that accompany a write.
 
@@ -65,12 +80,14 @@ class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
         message: The user's reason for the write.
         commit: The Git commit that the write comes from.
         hints: They apply only to the keys that the write puts.
+        conflicts: What its checks have read, if it was checked.
     """
 
     policy_revision: int = 0
     message: str = ""
     commit: str = ""
     hints: Hints = ()
+    conflicts: ConflictRanges | None = None
 
 
 NO_METADATA: Final = WriteMetadata()
@@ -392,11 +409,14 @@ class Command(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=T
     message: str = ""
     commit: str = ""
     hints: Hints = ()
+    conflicts: ConflictRanges | None = None
 
     @property
     def metadata(self) -> WriteMetadata:
         """The trailing fields."""
-        return WriteMetadata(self.policy_revision, self.message, self.commit, self.hints)
+        return WriteMetadata(
+            self.policy_revision, self.message, self.commit, self.hints, self.conflicts
+        )
 
 
 _IF_NEWER: Final = "if a newer version added a field, upgrade this member"
@@ -474,7 +494,9 @@ def _trailer(metadata: WriteMetadata) -> tuple[object, ...]:
     if metadata == NO_METADATA:
         return ()
     fields = msgspec.structs.astuple(metadata)
-    return fields if metadata.hints else fields[:-1]
+    if metadata.conflicts is not None:
+        return fields
+    return fields[:-1] if metadata.hints else fields[:-2]
 
 
 def decode(data: bytes) -> Command:

@@ -35,6 +35,9 @@ if TYPE_CHECKING:
 FORMAT_WITH_POLICY_CHANGES: Final = 5
 """From this state format (0.3.0), a policy change rejects only the writes that it can affect."""
 
+FORMAT_WITH_SECRET_CHANGES: Final = 10
+"""From this state format (0.15.0), a change of ``secret`` also rejects them."""
+
 _STEP: Final = 128
 """Leases checked between budget checks."""
 
@@ -119,15 +122,16 @@ def _record_change(state: ReplicatedState, prefix: bytes, policy: Policy | None)
     # The rollout requirement also protects the reserved keys.
     if state.state_format < FORMAT_WITH_POLICY_CHANGES or was_required != is_required:
         policies.changes.add(EVERY_KEY, policies.revision + 1)
-    elif _write_rules(policy) != _write_rules(policies.get(prefix)):
+    elif _write_rules(state, policy) != _write_rules(state, policies.get(prefix)):
         policies.changes.add(prefix, policies.revision + 1)
 
 
-def _write_rules(policy: Policy | None) -> Policy | None:
+def _write_rules(state: ReplicatedState, policy: Policy | None) -> Policy | None:
     """Return a policy without the rules that never reject a write."""
-    return policy and replace(
-        policy, keep_versions=0, keep_seconds=0, secret=False, delegated=False
-    )
+    if policy is None:
+        return None
+    secret = policy.secret and state.state_format >= FORMAT_WITH_SECRET_CHANGES
+    return replace(policy, keep_versions=0, keep_seconds=0, secret=secret, delegated=False)
 
 
 def changed_since(policies: PolicyTable, revision: int) -> ChangedKeys:

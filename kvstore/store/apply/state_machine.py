@@ -13,6 +13,7 @@ import msgspec
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.admin import administer
 from kvstore.store.apply.attribution import attribute_each, attribute_unpublished
+from kvstore.store.apply.conflicts import ConflictCheck, is_current
 from kvstore.store.apply.dedup import Verdict
 from kvstore.store.apply.expiries import ExpiryLog
 from kvstore.store.apply.failures import FailureLog
@@ -133,6 +134,7 @@ class StateMachine(ReplicatedState):
         "_budget",
         "_busy",
         "_changed",
+        "_conflicts",
         "_hub",
         "_limits",
         "expiries",
@@ -154,6 +156,7 @@ class StateMachine(ReplicatedState):
         self._budget = budget
         self.expiries = ExpiryLog()
         self.failures = FailureLog()
+        self._conflicts = ConflictCheck()
         self._busy = False
         self._attributed: Command | None = None
         """The current command, if its revisions may need an attribution or hints."""
@@ -224,9 +227,11 @@ class StateMachine(ReplicatedState):
             if self.auth.enabled:
                 identity = Identity(command.user, command.auth_revision)
                 authorize(self.auth, identity, body, self.lessor)
-            response = self._apply_fast(body)
+            is_valid = command.conflicts is None or is_current(self.store, command.conflicts)
+            response = self._apply_fast(body) if is_valid else None
             if response is None:
-                work = self._apply_sliced(command, body, entry, now)
+                apply = self._apply_sliced if is_valid else self._apply_unless_stale
+                work = apply(command, body, entry, now)
                 self._budget.renew()
                 try:
                     next(work)
@@ -289,8 +294,10 @@ class StateMachine(ReplicatedState):
         return work
 
     def _permits(self, command: Command, puts: Sequence[PutRequest]) -> bool:
-        """Return whether all puts of a run are authorized. Puts cannot change the permissions."""
-        auth = self.auth
+        """Return whether no put of a run is stale or denied. Puts cannot change permissions."""
+        auth, conflicts = self.auth, command.conflicts
+        if conflicts is not None and not self._conflicts.passes_all(self.store, conflicts, puts):
+            return False
         return not auth.enabled or permits_plain_puts(
             auth, Identity(command.user, command.auth_revision), puts
         )
@@ -308,6 +315,8 @@ class StateMachine(ReplicatedState):
         identity = Identity(command.user, command.auth_revision)
         response: Record | KvError | None
         slow_count = 0
+        is_checked = command.conflicts is not None
+        apply = self._apply_unless_stale if is_checked else self._apply_sliced
         for position, body in enumerate(bodies):
             if verdicts is not None and verdicts[position]:
                 responses.append((verdicts[position].error, store.revision))
@@ -315,12 +324,12 @@ class StateMachine(ReplicatedState):
             try:
                 if self.auth.enabled:
                     authorize(self.auth, identity, body, self.lessor)
-                response = self._apply_fast(body)
+                response = None if is_checked else self._apply_fast(body)
                 if response is None:
                     slow_count += 1
                     if not slow_count % _RUN_STEP and self._budget.spent():
                         yield
-                    response = yield from self._apply_sliced(command, body, entry, now)
+                    response = yield from apply(command, body, entry, now)
             except KvError as error:
                 response = self._reject(error)
             responses.append((response, store.revision))
@@ -358,6 +367,17 @@ class StateMachine(ReplicatedState):
         response = compare_and_set(self.store, self.lessor, body)
         if self.store.dirty:
             self.failures.on_publish(self.store, self._publish_one(), self.applied_index + 1)
+        return response
+
+    def _apply_unless_stale(
+        self, command: Command, body: Body, entry: Entry, now: float
+    ) -> Sliced[Record | None]:
+        """Apply a command, unless a later write has changed what its checks have read."""
+        assert command.conflicts is not None, "the command was checked"
+        yield from self._conflicts.check(self.store, command.conflicts, body, self._budget)
+        response = self._apply_fast(body)
+        if response is None:
+            response = yield from self._apply_sliced(command, body, entry, now)
         return response
 
     def _apply_sliced(

@@ -1,0 +1,129 @@
+"""Rejects a command if the keys that its checks have read have changed since (decision 30).
+
+The result depends only on the revision log after the command's revision, which is the same on every
+member for as long as it is not compacted.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from kvstore.errors import ErrorKind
+from kvstore.store.apply.policies import changed_since
+from kvstore.store.commands import Body, ConflictRanges
+from kvstore.store.mvcc.footprint import Footprint, Ranges, hint_of
+from kvstore.store.mvcc.store import Store
+from kvstore.types import PutRequest
+from kvstore.util.time_slicing import Budget, Sliced
+
+FORMAT_WITH_CONFLICT_RANGES: Final = 10
+"""The state format of 0.15.0. Below it, no member proposes conflict ranges."""
+VERSIONS_MAX: Final = 100_000
+"""A command that is older than this many versions is rejected. A change needs a new format."""
+
+_STEP: Final = 256
+"""Versions compared between budget checks."""
+_SCANS_MAX: Final = 64
+
+
+class _Scan(msgspec.Struct, gc=False):
+    """Some ranges that did not change after the revision ``start``, up to the revision ``end``."""
+
+    footprint: Footprint
+    start: int = 0
+    end: int = 0
+
+
+class ConflictCheck:
+    """Compares conflict ranges with the revision log.
+
+    The plain puts in flight have the same ranges. It remembers how far it has scanned for them, so
+    that it reads each version once, however long the queue is. That never affects a result.
+    """
+
+    __slots__ = ("_scans",)
+
+    def __init__(self) -> None:
+        self._scans: dict[Ranges, _Scan] = {}
+
+    def check(
+        self, store: Store, conflicts: ConflictRanges, body: Body, budget: Budget
+    ) -> Sliced[None]:
+        """Check one command.
+
+        Raises:
+            KvError: STALE_CHECK.
+        """
+        for is_changed in self._steps(store, conflicts, (body,)):
+            if is_changed:
+                raise ErrorKind.STALE_CHECK.error()
+            if budget.spent():
+                yield
+
+    def passes_all(
+        self, store: Store, conflicts: ConflictRanges, puts: Sequence[PutRequest]
+    ) -> bool:
+        """Return True if ``check`` would pass each put of a run, and one step shows that."""
+        if _age(store, conflicts.revision) + len(puts) > VERSIONS_MAX:
+            return False
+        for _ in self._steps(store, conflicts, puts):
+            return False
+        detail_of = self._scan_of(conflicts.ranges).footprint.detail_of
+        return not any([detail_of(put.key) for put in puts])  # noqa: C419 - a generator is slower
+
+    def _steps(
+        self, store: Store, conflicts: ConflictRanges, bodies: Sequence[Body]
+    ) -> Iterator[bool]:
+        """Yield True at a conflict, and False where the work may pause."""
+        revision, scan = conflicts.revision, self._scan_of(conflicts.ranges)
+        if conflicts.policy_revision != store.policies.revision:
+            yield scan.footprint.overlaps(changed_since(store.policies, conflicts.policy_revision))
+        if revision == store.revision:
+            return
+        if not reaches(store, revision) or _has_new_hint(store, revision, bodies):
+            yield True
+        is_continued = scan.start <= revision <= scan.end
+        position = store.log_position((scan.end if is_continued else revision) + 1)
+        while position < store.log_end:
+            versions, position = store.log_slice(position, _STEP)
+            is_changed = any(scan.footprint.is_changed_by(store, each) for each in versions)
+            if is_changed or position < store.log_end:
+                yield is_changed
+        scan.start, scan.end = scan.start if is_continued else revision, store.revision
+
+    def _scan_of(self, ranges: Ranges) -> _Scan:
+        if (scan := self._scans.get(ranges)) is None:
+            if len(self._scans) >= _SCANS_MAX:
+                self._scans.clear()
+            scan = self._scans[ranges] = _Scan(Footprint(ranges))
+        return scan
+
+
+def is_current(store: Store, conflicts: ConflictRanges) -> bool:
+    """Return whether no key and no policy at all has changed since a command was checked."""
+    is_latest = conflicts.revision == store.revision
+    return is_latest and conflicts.policy_revision == store.policies.revision
+
+
+def reaches(store: Store, revision: int) -> bool:
+    """Return whether the log has a revision, and few enough later versions to compare."""
+    is_readable = store.oldest_revision <= revision <= store.revision
+    return is_readable and _age(store, revision) <= VERSIONS_MAX
+
+
+def _age(store: Store, revision: int) -> int:
+    return store.log_end - store.log_position(revision + 1)
+
+
+def _has_new_hint(store: Store, revision: int, bodies: Sequence[Body]) -> bool:
+    """Return whether a put would inherit another hint now.
+
+    Every put depends on that. Its ranges omit it, so that puts of different keys can form a run.
+    """
+    hints = store.hints
+    return bool(hints.size_bytes) and any(
+        hint_of(store, store.get(each.key)) != hint_of(store, store.get(each.key, revision))
+        for each in bodies
+        if type(each) is PutRequest and each.key in hints
+    )
