@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError, UnknownOutcomeError
+from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.audit_record import AuditLine, line
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.interceptor import GetHandler, Handler
@@ -206,6 +206,8 @@ class AuditInterceptor:
         )
         if not is_rejected and self._is_omitted(request):
             return
+        if is_rejected and ErrorKind.STALE_CHECK.matches(response):
+            return  # The member checks the write again, and that attempt gets the line.
         # A token just issued by another member may have been unknown when the call started.
         user = user or self._user_of(caller)
         record = line(self._now(), user, caller.address, call, request, response)

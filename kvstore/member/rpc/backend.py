@@ -268,6 +268,8 @@ class Backend:
         if self.reject_if_unavailable(caller, reply):
             return
         deadline = deadline or self.deadline(caller)
+        if caller.reads is not None:
+            metadata = msgspec.structs.replace(metadata, conflicts=caller.reads.conflict_ranges())
         proposal = PendingProposal(
             self, caller, reply, kind, body, finish, identity, admissions_left, deadline, metadata
         )
@@ -302,18 +304,21 @@ class Backend:
             return False
         # The command had no effect, and the local state includes the change that rejected it.
         call = proposal.body, proposal.caller, proposal.reply
-        then = partial(self._propose_again, proposal)
+        again = partial(self._propose_again, proposal)
+        then: Callable[[Identity], None] = partial(again, proposal.caller, proposal.reply)
         if self.on_readmitted is not None:
-            then = partial(self.on_readmitted, *call, then)
+            then = partial(self.on_readmitted, *call, again)
         self.admit(*call, then)
         return True
 
-    def _propose_again(self, proposal: PendingProposal, identity: Identity) -> None:
+    def _propose_again(
+        self, proposal: PendingProposal, caller: CallContext, reply: Reply[Any], identity: Identity
+    ) -> None:
         self.propose(
             proposal.kind,
             proposal.body,
-            proposal.caller,
-            proposal.reply,
+            caller,
+            reply,
             proposal.finish,
             identity=identity,
             admissions_left=proposal.admissions_left - 1,

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import msgspec
 
 from kvstore.errors import KvError
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.shared.tracing.context import CallerTrace
 from kvstore.store.commands import Hints
 from kvstore.types.base import masked
@@ -28,6 +29,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         emergency: Whether the caller asks to bypass the rollout rules, as root or an admin.
         hints: The checked hints of a batch or a rollout's commit. No protocol sets them.
         is_checked: Whether a write of a typed key goes through the engine, as Python asks.
+        reads: What the checks of a write have read. No protocol sets it.
     """
 
     token: str | None = None
@@ -41,6 +43,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
     emergency: bool = False
     hints: Hints = ()
     is_checked: bool = False
+    reads: ReadSet | None = None
 
     def __repr__(self) -> str:
         return masked(self, "token")

@@ -183,9 +183,11 @@ class KvHandlers:
                 return
         if self._applier.machine.auth.enabled:
             # Not a closure, because its cells would slow down every put.
-            then = partial(self.write, Kind.PUT, request, bytes_max, caller, reply)
             if request.key.startswith(GUARDED):
-                then = partial(self.ownership.admit, request, caller, reply, then)
+                write = partial(self.write, Kind.PUT, request, bytes_max)
+                then = partial(self.ownership.admit, request, caller, reply, write)
+            else:
+                then = partial(self.write, Kind.PUT, request, bytes_max, caller, reply)
             self._backend.admit(request, caller, reply, then)
         else:
             self.write(Kind.PUT, request, bytes_max, caller, reply, ANONYMOUS)
@@ -206,7 +208,7 @@ class KvHandlers:
         if size + ENVELOPE_BYTES > self._config.max_request_bytes:
             self._reject_oversized(size, reply)
         elif self._applier.machine.auth.enabled:
-            write = partial(self._guard.write, Kind.DELETE_RANGE, request, caller, reply)
+            write = partial(self._guard.write, Kind.DELETE_RANGE, request)
             then = partial(self.ownership.admit, request, caller, reply, write)
             self._backend.admit(request, caller, reply, then)
         else:
@@ -295,7 +297,7 @@ class KvHandlers:
         reply: Reply[t.TxnResponse],
     ) -> None:
         if self._applier.machine.auth.enabled:
-            write = partial(self.write, Kind.TXN, request, bytes_max, caller, reply)
+            write = partial(self.write, Kind.TXN, request, bytes_max)
             then = partial(self.ownership.admit, request, caller, reply, write)
             self._backend.admit(request, caller, reply, then)
         else:

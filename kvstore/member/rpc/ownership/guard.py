@@ -1,19 +1,24 @@
 """The step between the authorization of a write and the policies' checks."""
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
 from kvstore.member.rpc.ownership.addresses import AddressIndex, service_of
+from kvstore.member.rpc.ownership.claims import Claim, Claims
 from kvstore.member.rpc.ownership.definitions import (
     check_readable,
     check_unprotected,
 )
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.routes.ownership.instances import canonical_address, is_alias
@@ -23,6 +28,7 @@ from kvstore.schemas.workers import Workers
 from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.ranges import Coverage
+from kvstore.store.mvcc.footprint import Detail
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
 from kvstore.types.definitions import DEFINITIONS, written_definition
 from kvstore.types.health_rule import SHORT_HOSTS
@@ -40,6 +46,17 @@ PARSE_SECONDS_MAX: Final = 10.0
 type Operation = t.PutRequest | t.DeleteRangeRequest
 
 
+class _Write(NamedTuple):
+    """The arguments of ``admit``, with the operations to which a rule applies."""
+
+    operations: list[Operation]
+    caller: CallContext
+    reply: Reply[Any]
+    then: Callable[[CallContext, Reply[Any], Identity], None]
+    identity: Identity
+    deadline: float
+
+
 class OwnershipGuard:
     """Rejects the routes, consumers, instances and definitions that reach beyond their writer."""
 
@@ -49,6 +66,7 @@ class OwnershipGuard:
         self._workers = workers
         self._tasks = tasks
         self._addresses = AddressIndex()
+        self._claims = Claims()
         self._updating = asyncio.Lock()
         self._documents: DocumentCheck | None = None
         self._backend.on_readmitted = self.admit
@@ -58,27 +76,56 @@ class OwnershipGuard:
         request: object,
         caller: CallContext,
         reply: Reply[Any],
-        then: Callable[[Identity], None],
+        then: Callable[[CallContext, Reply[Any], Identity], None],
         identity: Identity,
     ) -> None:
         """Continue with an authorized request, or reply with the reason for its rejection."""
-        operations = self._to_check(_operations(request), identity)
-        if not operations:
-            then(identity)
-            return
-        deadline = self._backend.deadline(caller)
+        if operations := self._to_check(_operations(request), identity):
+            deadline = self._backend.deadline(caller)
+            self._attempt(_Write(operations, caller, reply, then, identity, deadline), [])
+        else:
+            then(caller, reply, identity)
 
-        def conclude(rejection: KvError | None) -> None:
-            if rejection is not None:
-                reply(rejection)
-            elif isinstance(reply, Call):
-                reply.resume(partial(then, identity), deadline)
-            else:
-                then(identity)
+    def _attempt(self, write: _Write, turns: list[tuple[Hashable, Hashable]]) -> None:
+        """Check a write once the earlier claims on its addresses have their outcome."""
+        addresses = [
+            (canonical_address(each.key, each.value), service_of(each.key))
+            for each in write.operations
+            if isinstance(each, t.PutRequest) and each.key.startswith(SERVICES)
+        ]
+        claim = self._claims.add([*addresses, *turns], write.deadline)
+        if isinstance(write.reply, Call):
+            write.reply.pause()
+        self._tasks.start(self._check_in_turn(write, claim), partial(self._proceed, write, claim))
 
-        if isinstance(reply, Call):
-            reply.pause()
-        self._tasks.start(self._check_in_time(operations, caller, identity), conclude)
+    async def _check_in_turn(self, write: _Write, claim: Claim) -> CallContext:
+        """Return the caller with the documents that the check has read."""
+        caller = write.caller
+        async with _time_limit(write.deadline):
+            await claim.wait_turn()
+            await self._access.catch_up(caller)
+            reads = caller.reads or ReadSet.begin(self._backend.machine)
+            await self._check(write.operations, write.identity, reads)
+        return replace(caller, reads=reads) if reads and any(reads.footprint) else caller
+
+    def _proceed(self, write: _Write, claim: Claim, checked: CallContext | KvError) -> None:
+        done = partial(self._conclude, write, claim)
+        if isinstance(checked, KvError):
+            done(checked)
+        elif isinstance(write.reply, Call):
+            write.reply.resume(partial(write.then, checked, done, write.identity), write.deadline)
+        else:
+            write.then(checked, done, write.identity)
+
+    def _conclude(self, write: _Write, claim: Claim, outcome: object) -> None:
+        claim.release()
+        is_stale = isinstance(outcome, KvError) and ErrorKind.STALE_CHECK.matches(outcome)
+        # A caller that has its own reads must repeat its other checks too.
+        if is_stale and write.caller.reads is None:
+            # The writes that have lost take turns, instead of colliding again.
+            self._attempt(write, [(ROUTES, object())])
+        else:
+            write.reply(outcome)
 
     async def check(
         self, operations: Sequence[Operation], caller: CallContext, identity: Identity
@@ -89,7 +136,9 @@ class OwnershipGuard:
             KvError: A write would be rejected, or the check failed.
         """
         if operations := self._to_check(operations, identity):
-            await self._check_in_time(operations, caller, identity)
+            async with _time_limit(self._backend.deadline(caller)):
+                await self._access.catch_up(caller)
+                await self._check(operations, identity, caller.reads)
 
     def _to_check(self, operations: Sequence[Operation], identity: Identity) -> list[Operation]:
         """Select the operations to which a rule applies. This parses no document."""
@@ -122,23 +171,11 @@ class OwnershipGuard:
         old, new = stored.value, operation.value
         return old != new and canonical_address(key, old) != canonical_address(key, new)
 
-    async def _check_in_time(
-        self, operations: list[Operation], caller: CallContext, identity: Identity
-    ) -> None:
-        try:
-            async with asyncio.timeout_at(self._backend.deadline(caller)):
-                await self._check(operations, caller, identity)
-        except TimeoutError, TimeLimitExceeded:
-            error = ErrorKind.TIMEOUT.error()
-            error.hint = "the write was not applied: it was still being compared with other teams'"
-            raise error from None
-
     async def _check(
-        self, operations: list[Operation], caller: CallContext, identity: Identity
+        self, operations: list[Operation], identity: Identity, reads: ReadSet | None
     ) -> None:
-        await self._access.catch_up(caller)
         for each in operations:
-            await self._check_definitions(each, identity)
+            await self._check_definitions(each, identity, reads)
         async with self._updating:
             await self._access.sliced(partial(self._addresses.update, self._access.store))
         auth = self._backend.machine.auth
@@ -157,9 +194,11 @@ class OwnershipGuard:
             elif not each.key.startswith(DEFINITIONS):
                 documents.append(each)
         if documents:
-            await self._check_documents(documents, writer, write, identity)
+            await self._check_documents(documents, writer, write, identity, reads)
 
-    async def _check_definitions(self, operation: Operation, identity: Identity) -> None:
+    async def _check_definitions(
+        self, operation: Operation, identity: Identity, reads: ReadSet | None
+    ) -> None:
         machine, new = self._backend.machine, None
         access = machine.auth.access(identity.user)
         if isinstance(operation, t.DeleteRangeRequest):
@@ -169,9 +208,10 @@ class OwnershipGuard:
             keys = operation.key, b""
         else:
             return
-        if keys and machine.policies.requires_rollouts:
-            for key, stored in (await self._values(*keys)).items():
-                check_unprotected(key, stored, new, machine.policies, access)
+        # Even without a rollout policy, this read lets a new one invalidate the write.
+        stored = await self._values(reads, *keys) if keys else {}
+        for key, value in stored.items() if machine.policies.requires_rollouts else ():
+            check_unprotected(key, value, new, machine.policies, access)
 
     def _has_registered(self, service: str) -> bool:
         """Return whether a service has instances, or has had one since the last compaction."""
@@ -190,24 +230,29 @@ class OwnershipGuard:
             )
 
     async def _check_documents(
-        self, operations: list[Operation], writer: Writer, write: Coverage, identity: Identity
+        self,
+        operations: list[Operation],
+        writer: Writer,
+        write: Coverage,
+        identity: Identity,
+        reads: ReadSet | None,
     ) -> None:
         changes: list[tuple[bytes, bytes | None]] = []
         stored: dict[bytes, bytes] = {}
         for each in operations:
             if isinstance(each, t.DeleteRangeRequest):
                 for low, high in _deleted(each, write):
-                    values = await self._values(low, high)
+                    values = await self._values(reads, low, high)
                     stored |= values
                     changes += dict.fromkeys(values).items()
             else:
-                stored |= await self._values(each.key)
+                stored |= await self._values(reads, each.key)
                 # A new lease would delete the document, so it counts as a change.
                 value = stored.get(each.key) if each.ignore_value else each.value
                 changes.append((each.key, value))
         services: set[str] = set()
         if not all(key.startswith(CONSUMERS) for key, _ in changes):
-            stored |= await self._values(ROUTES, prefix_end(ROUTES))
+            stored |= await self._values(reads, ROUTES, prefix_end(ROUTES))
             services = self._known_services()
 
         def rejection(limit: TimeLimit) -> KvError | None:
@@ -227,9 +272,24 @@ class OwnershipGuard:
         hosts = record.value.decode(errors="replace").split() if record else []
         return services | (set(hosts) - {each.lower() for each in services})
 
-    async def _values(self, key: bytes, range_end: bytes = b"") -> dict[bytes, bytes]:
+    async def _values(
+        self, reads: ReadSet | None, key: bytes, range_end: bytes = b""
+    ) -> dict[bytes, bytes]:
+        if reads is not None and not key.startswith(SERVICES):
+            reads.footprint.add(Detail.VALUES, key, range_end)
         stored = await self._access.read(t.RangeRequest(key, range_end))
         return {each.key: each.value for each in stored.kvs}
+
+
+@asynccontextmanager
+async def _time_limit(deadline: float) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout_at(deadline):
+            yield
+    except TimeoutError, TimeLimitExceeded:
+        error = ErrorKind.TIMEOUT.error()
+        error.hint = "the write was not applied: it was still being compared with other teams'"
+        raise error from None
 
 
 def _operations(request: object) -> list[Operation]:

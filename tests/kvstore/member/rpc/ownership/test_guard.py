@@ -6,14 +6,14 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from kvstore.routes.ownership.writer import NAME_BYTES_MAX
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.ownership.support import add_teams, requests
 from tests.kvstore.member.rpc.rollouts.support import planned, start
 from tests.support.cluster import Cluster
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 
 ROUTE, CONSUMER, INSTANCE = (
     b"gateway/routes/shop.a",
@@ -184,3 +184,44 @@ async def test_registrations_need_no_check_in_a_cluster_without_teams(cluster: C
     await enable(host)
     with mock.patch.object(OwnershipGuard, "_check", side_effect=AssertionError):
         await host.put(b"services/web/1", ADDRESS, caller=await log_in(host, "web"))
+
+
+@scenario(1, 2, 3)
+async def test_one_of_two_teams_gets_a_free_host(cluster: Cluster) -> None:
+    _, *leads = await add_teams(cluster[0])
+    await cluster.wait_equal()
+    route = b"host: www.example.com\nservice: %b.web\n"
+    puts = [
+        host.put(b"gateway/routes/%b.%d" % (team, host.number), route % team, caller=lead)
+        for host, team, lead in zip(cluster.up, (b"shop", b"blog"), leads, strict=False)
+    ]
+    outcomes = await asyncio.gather(*puts, return_exceptions=True)
+    (error,) = [each for each in outcomes if isinstance(each, KvError)]
+    assert ErrorKind.PERMISSION_DENIED.matches(error)
+
+
+@scenario(1)
+async def test_unrelated_routes_at_the_same_moment_all_succeed(cluster: Cluster) -> None:
+    _, shop, _ = await add_teams(cluster[0])
+    await cluster.wait_equal()
+    route = b"host: h%d.example.com\nservice: shop.web\n"
+    await asyncio.gather(
+        *(
+            cluster[n % 3].put(b"gateway/routes/shop.%d" % n, route % n, caller=shop)
+            for n in range(30)
+        )
+    )
+
+
+@pytest.mark.parametrize("lease", [0, 7])
+def test_second_claim_on_an_address_waits_for_the_outcome_of_the_first(lease: int) -> None:
+    async def work(cluster: Cluster) -> None:
+        host = cluster[0]
+        _, shop, blog = await add_teams(host)
+        first = host.put(INSTANCE, ADDRESS, lease=lease, caller=shop)
+        second = host.put(b"services/blog.web/1", ADDRESS, caller=blog)
+        outcomes = await asyncio.gather(first, second, return_exceptions=True)
+        # With a lease that does not exist, the first one fails.
+        assert [isinstance(each, KvError) for each in outcomes] == [bool(lease), not lease]
+
+    run_scenario(work, 1)

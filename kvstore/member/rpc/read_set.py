@@ -1,0 +1,174 @@
+"""What the checks of one write have read, so that it commits only if that is unchanged.
+
+A call's ``CallContext.reads`` collects it, and ``Backend.propose`` attaches it to the command as
+conflict ranges (``kvstore/store/apply/conflicts.py``).
+
+Starting over after every conflict would starve a write to a shared layer, which reads the layers of
+all services. A check can therefore add its reads as a *part*, with a function that checks again
+only the keys that have changed::
+
+    revision   10               14                   15
+               plan and check   refresh: recheck     propose with revision 14
+                                the changes 11..14
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
+
+from kvstore.errors import ErrorKind, KvError
+from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES, reaches
+from kvstore.store.apply.policies import changed_since
+from kvstore.store.commands import ConflictRanges
+from kvstore.store.mvcc.footprint import Footprint, Ranges
+from kvstore.store.mvcc.keyrange import upper_bound
+from kvstore.util.prefixes import common_prefix
+from kvstore.util.time_slicing import Budget, Sliced
+
+if TYPE_CHECKING:
+    from kvstore.member.rpc.system_access import SystemAccess
+    from kvstore.store.apply import StateMachine
+    from kvstore.store.mvcc.store import Store
+
+RANGES_MAX: Final = 256
+"""A command has at most this many ranges of each detail. Beyond that, neighbors are joined."""
+
+_STEP: Final = 256
+
+type Recheck = Callable[[list[bytes]], Awaitable[bool]]
+"""Takes the keys that have changed, and returns whether a check still has the same outcome."""
+
+
+class _Part(NamedTuple):
+    footprint: Footprint
+    recheck: Recheck
+
+
+class ReadSet:
+    """The reads of one attempt. None of them may be older than the set itself.
+
+    Attributes:
+        revision: The checks hold for the keys at this revision, unless they have changed since.
+        footprint: The reads whose change requires a new attempt.
+    """
+
+    __slots__ = ("_parts", "_policy_revision", "_sealed", "footprint", "revision")
+
+    def __init__(self, store: Store) -> None:
+        self.revision: int = store.revision
+        self.footprint = Footprint()
+        self._policy_revision = store.policies.revision
+        self._parts: list[_Part] = []
+        self._sealed: ConflictRanges | None = None
+
+    @classmethod
+    def begin(cls, machine: StateMachine) -> Self | None:
+        """Return an empty set, or None if the cluster's state format has no conflict ranges."""
+        return cls(machine.store) if machine.state_format >= FORMAT_WITH_CONFLICT_RANGES else None
+
+    def add_part(self, footprint: Footprint, recheck: Recheck) -> None:
+        """Add the reads of a check that can be repeated for only some keys."""
+        self._parts.append(_Part(footprint, recheck))
+
+    def seal(self) -> None:
+        """Keep the present conflict ranges, so that several writes can share this set."""
+        self._sealed = self.conflict_ranges()
+
+    def conflict_ranges(self) -> ConflictRanges:
+        """Return the form that a command carries. It may cover more than was read."""
+        if self._sealed is not None:
+            return self._sealed
+        ranges = [*self.footprint, *(each for part in self._parts for each in part.footprint)]
+        return ConflictRanges(self.revision, self._policy_revision, bounded(ranges))
+
+    async def is_unchanged(self, access: SystemAccess) -> bool:
+        """Return whether ``footprint`` is still the same on this member."""
+        return await access.sliced(partial(self._changes, access.store, [])) is not None
+
+    async def commit[T](
+        self, access: SystemAccess, write: Callable[[], Awaitable[T]], deadline: float
+    ) -> T:
+        """Make a write that carries this set, and repeat it while the checks still hold.
+
+        Raises:
+            KvError: The write failed, or STALE_CHECK if it needs a new attempt.
+        """
+        is_valid = not self._parts or await self._refresh(access)
+        while is_valid:
+            try:
+                return await write()
+            except KvError as error:
+                if not ErrorKind.STALE_CHECK.matches(error):
+                    raise
+            is_valid = access.backend.loop.time() < deadline and await self._refresh(access)
+        raise ErrorKind.STALE_CHECK.error()
+
+    async def _refresh(self, access: SystemAccess) -> bool:
+        """Advance to this member's revision, or return False if a check no longer holds."""
+        store = access.store
+        revision, policy_revision = store.revision, store.policies.revision
+        changes = await access.sliced(partial(self._changes, store, self._parts))
+        if changes is None:
+            return False
+        for part, keys in zip(self._parts, changes, strict=True):
+            if keys and not await part.recheck(list(keys)):
+                return False
+        self.revision, self._policy_revision = revision, policy_revision
+        return True
+
+    def _changes(
+        self, store: Store, parts: list[_Part], budget: Budget
+    ) -> Sliced[list[dict[bytes, None]] | None]:
+        """Return the changed keys of each part, or None if a new attempt is needed."""
+        if self._policy_revision != store.policies.revision:
+            policies = changed_since(store.policies, self._policy_revision)
+            if self.footprint.overlaps(policies) or any(
+                part.footprint.overlaps(policies) for part in parts
+            ):
+                return None
+        changes: list[dict[bytes, None]] = [{} for _ in parts]
+        position, end = store.log_position(self.revision + 1), store.log_end
+        # A compaction may happen between two slices.
+        while reaches(store, self.revision):
+            if position >= end:
+                return changes
+            versions, position = store.log_slice(position, _STEP, end)
+            for version in versions:
+                if self.footprint.is_changed_by(store, version):
+                    return None
+                for part, keys in zip(parts, changes, strict=True):
+                    if part.footprint.is_changed_by(store, version):
+                        keys[version.key] = None
+            if budget.spent():
+                yield
+        return None
+
+
+def bounded(ranges: list[tuple[int, bytes, bytes]]) -> Ranges:
+    """Return at most ``RANGES_MAX`` ranges of each detail that cover the given ones."""
+    if len(ranges) <= RANGES_MAX:
+        return tuple(ranges)
+    result: list[tuple[int, bytes, bytes]] = []
+    for detail in sorted({each[0] for each in ranges}):
+        own = sorted({(key, end) for each, key, end in ranges if each == detail})
+        result += [(detail, *each) for each in _joined(own)]
+    return tuple(result)
+
+
+def _joined(ranges: list[tuple[bytes, bytes]]) -> Iterable[tuple[bytes, bytes]]:
+    """Join sorted ranges, except across the widest gaps, where keys have least in common."""
+    if len(ranges) <= RANGES_MAX:
+        return ranges
+    shared = [len(common_prefix([one[0], other[0]])) for one, other in pairwise(ranges)]
+    gaps = sorted(range(len(shared)), key=shared.__getitem__)[: RANGES_MAX - 1]
+    cuts = [0, *sorted(gap + 1 for gap in gaps), len(ranges)]
+    groups = (ranges[start:end] for start, end in pairwise(cuts))
+    return [_covering(group) for group in groups]
+
+
+def _covering(ranges: list[tuple[bytes, bytes]]) -> tuple[bytes, bytes]:
+    if len(ranges) == 1:
+        return ranges[0]
+    # The ranges of a footprint are never open.
+    return ranges[0][0], max(upper_bound(*each) or b"" for each in ranges)
