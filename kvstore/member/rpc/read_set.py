@@ -15,7 +15,7 @@ only the keys that have changed::
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES, reaches
@@ -27,7 +27,6 @@ from kvstore.util.prefixes import common_prefix
 from kvstore.util.time_slicing import Budget, Sliced
 
 if TYPE_CHECKING:
-    from kvstore.member.rpc.system_access import SystemAccess
     from kvstore.store.apply import StateMachine
     from kvstore.store.mvcc.store import Store
 
@@ -38,6 +37,17 @@ _STEP: Final = 256
 
 type Recheck = Callable[[list[bytes]], Awaitable[bool]]
 """Takes the keys that have changed, and returns whether a check still has the same outcome."""
+
+
+class Access(Protocol):
+    """The part of ``SystemAccess`` that reads the revision log."""
+
+    @property
+    def store(self) -> Store:
+        """This member's store."""
+
+    async def sliced[T](self, work: Callable[[Budget], Sliced[T]]) -> T:
+        """Run long work without stalling the member."""
 
 
 class _Part(NamedTuple):
@@ -82,12 +92,12 @@ class ReadSet:
         ranges = [*self.footprint, *(each for part in self._parts for each in part.footprint)]
         return ConflictRanges(self.revision, self._policy_revision, bounded(ranges))
 
-    async def is_unchanged(self, access: SystemAccess) -> bool:
+    async def is_unchanged(self, access: Access) -> bool:
         """Return whether ``footprint`` is still the same on this member."""
         return await access.sliced(partial(self._changes, access.store, [])) is not None
 
     async def commit[T](
-        self, access: SystemAccess, write: Callable[[], Awaitable[T]], deadline: float
+        self, access: Access, write: Callable[[], Awaitable[T]], has_time: Callable[[], bool]
     ) -> T:
         """Make a write that carries this set, and repeat it while the checks still hold.
 
@@ -101,10 +111,10 @@ class ReadSet:
             except KvError as error:
                 if not ErrorKind.STALE_CHECK.matches(error):
                     raise
-            is_valid = access.backend.loop.time() < deadline and await self._refresh(access)
+            is_valid = has_time() and await self._refresh(access)
         raise ErrorKind.STALE_CHECK.error()
 
-    async def _refresh(self, access: SystemAccess) -> bool:
+    async def _refresh(self, access: Access) -> bool:
         """Advance to this member's revision, or return False if a check no longer holds."""
         store = access.store
         revision, policy_revision = store.revision, store.policies.revision

@@ -1,5 +1,6 @@
 """A command is rejected if a later revision has changed what its checks read."""
 
+from collections.abc import Generator
 from unittest import mock
 
 import pytest
@@ -148,7 +149,8 @@ def run(rig: PolicyRig, keys: list[bytes], metadata: WriteMetadata) -> list[bool
     index, puts = rig.next_index, [PutRequest(key, b"1") for key in keys]
     data = commands.encode_run(9, 1, 100 * index, 0, Kind.PUT, puts, "", 0, 5, metadata)
     applied = rig.machine.apply(encode_entry(Index(index), Term(1), EntryKind.COMMAND, data), 0.0)
-    outcome = applied if isinstance(applied, RunOutcome) else finish(applied, rig.budget)
+    outcome = finish(applied, rig.budget) if isinstance(applied, Generator) else applied
+    assert isinstance(outcome, RunOutcome)
     return [each.response == STALE for each in outcome.each()]
 
 
@@ -193,5 +195,5 @@ _VALUES = st.lists(_WORDS, max_size=4).map(b"".join)
 @given(_VALUES)
 def test_values_of_one_scalar_type_are_alike_for_an_override(value: bytes) -> None:
     usual = {"boolean": b"false", "number": b"7", "text": b"word"}.get(scalar_type(value) or "")
-    for other in (b"true", b"8", b"other") if usual else ():
-        assert may_lose_type(value, other) == may_lose_type(usual, other)
+    for other in (b"true", b"8", b"other"):
+        assert usual is None or may_lose_type(value, other) == may_lose_type(usual, other)
