@@ -314,6 +314,10 @@ class ErrorKind(enum.Enum):
     UNDEFINED_SERVICE = (Code.FAILED_PRECONDITION, "kvstore: undefined service")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
+    CHECK_TIMED_OUT = (
+        Code.RESOURCE_EXHAUSTED,
+        "kvstore: the member could not check the change in time, so nothing was written",
+    )
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
     STALE_CHECK = (Code.ABORTED, "kvstore: keys changed after the write was checked; retry it")
     INVALID_CREDENTIAL = (Code.INVALID_ARGUMENT, "kvstore: invalid token or issuer")
@@ -483,6 +487,7 @@ RETRYABLE: Final = frozenset(
         ErrorKind.NOT_CAUGHT_UP,
         ErrorKind.RIGHTS_UNKNOWN,
         ErrorKind.POLICY_CHANGED,
+        ErrorKind.CHECK_TIMED_OUT,
         ErrorKind.ISSUER_KEYS_UNAVAILABLE,
         ErrorKind.TOO_MANY_REQUESTS,
         ErrorKind.TIMEOUT_WAIT_APPLIED,

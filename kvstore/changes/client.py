@@ -10,6 +10,7 @@ from kvstore.changes.errors import is_too_large
 from kvstore.client.lowlevel import has_message, is_emergency, is_unknown_call, run
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import calls
+from kvstore.types.prefixes import prefix_end
 from kvstore.util.quoting import escape_bytes, escape_text
 lazy from kvstore.changes import engine, writer
 lazy from kvstore.changes.permissions import forbidden_keys
@@ -170,6 +171,10 @@ class ClientHost:
         """Probe the write permissions."""
         return await forbidden_keys(self.send, keys)
 
+    def may_read(self, _key: bytes, /) -> bool:
+        """Return True: a command gets only the keys that it may read."""
+        return True
+
     async def check_ownership(self, _writes: KeyChanges, /) -> None:
         """Do nothing: the member checks each transaction, including that of ``size_error``."""
 
@@ -188,6 +193,20 @@ class ClientHost:
             if error.code not in (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION):
                 raise
         return None
+
+    async def readers(self, prefix: bytes) -> Sequence[t.ConfigReader]:
+        """List those that the caller may see. etcd has none."""
+        request = t.ConfigReadersRequest(prefix, with_instances=True, checked=True)
+        try:
+            return (await self.send(calls.CONFIG_READERS, request, idempotent=True)).readers
+        except KvError as error:
+            if is_unknown_call(error) or ErrorKind.PERMISSION_DENIED.matches(error):
+                return []
+            raise
+
+    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
+        """Read as the caller."""
+        return await self.send(calls.RANGE, t.RangeRequest(layer, prefix_end(layer), count))
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Read the instances' reports."""

@@ -31,6 +31,9 @@ class Host(Protocol):
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that the caller may not write."""
 
+    def may_read(self, key: bytes, /) -> bool:
+        """Return False if the caller is known to lack read permission on a key."""
+
     async def check_ownership(self, writes: KeyChanges, /) -> None:
         """Raise a ``KvError`` if a route, a consumer or an instance would affect another team."""
 
@@ -39,6 +42,15 @@ class Host(Protocol):
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the server's error if a batch is too large for one transaction."""
+
+    async def readers(self, prefix: bytes) -> Sequence[t.ConfigReader]:
+        """List the services, instances and layouts that the keys under a prefix are checked for.
+
+        A member includes those that the caller may not see, so a notice must not name them.
+        """
+
+    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
+        """Read the first keys of a layer. A member does so with its own access."""
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return the layers that instances read as files, if they overlap a prefix."""

@@ -13,6 +13,7 @@ import re
 from typing import Final
 
 _CONFIGURATION: Final = re.compile(rb"config/([^/]+/)")
+_FOLDER: Final = re.compile(rb"(?:config|secrets)/([^/]+)/")
 _LOCAL: Final = b"-local/"
 _SECRETS: Final = b"secrets/"
 
@@ -41,6 +42,16 @@ def secrets_layer(folder: bytes) -> bytes | None:
     """Return the layer of an environment's secrets, or None for a folder outside the layout."""
     match = _CONFIGURATION.fullmatch(folder)
     return None if match is None else _SECRETS + match[1]
+
+
+def layouts_of(key: bytes) -> list[tuple[bytes, bytes, bytes]]:
+    """Return the three layers of each service that a key or a folder may belong to."""
+    if (match := _FOLDER.match(key)) is None:
+        return []
+    names = [match[1]]
+    if not is_secrets_layer(key) and match[0].endswith(_LOCAL):
+        names.append(match[1].removesuffix(b"-local"))
+    return [(b"config/%b/" % it, b"config/%b-local/" % it, b"secrets/%b/" % it) for it in names]
 
 
 def service_of(folder: bytes) -> bytes:

@@ -54,9 +54,8 @@ async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeRe
         draft = await _with_marks(host, request, draft)
         _describe(draft, request, response)
         response.notices[:0] = undone
-        whole = draft.batch()
-        batches = await _check(host, request, draft, whole, response)
-        if not batches or await _commit(host, request, draft, whole, batches, response):
+        change = await _check(host, request, draft, response)
+        if not change.transactions or await _commit(change, response):
             return
         if not host.has_time():
             break
@@ -87,7 +86,7 @@ def _as_planned(
 
 
 async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Draft:
-    """Add the mark of each known layer that the plan empties."""
+    """Add the mark of each layer that the plan empties."""
     plan = draft.plan
     if not draft.marks_layers or all(each.value is not None for each in plan.changes):
         return draft
@@ -168,40 +167,34 @@ def _mask_exposed(
 
 
 async def _check(
-    host: Host,
-    request: t.ChangeRequest,
-    draft: Draft,
-    whole: t.BatchRequest,
-    response: t.ChangeResponse,
-) -> Sequence[Sequence[PlannedChange]]:
-    """Add the notices, reject a harmful plan, and return the transactions that it needs."""
+    host: Host, request: t.ChangeRequest, draft: Draft, response: t.ChangeResponse
+) -> Change:
+    """Add the notices, and reject a harmful plan."""
     exemptions = draft.exemptions
     if request.dry_run and request.undecided:
         exemptions = {**UNDECIDED, **exemptions}
     writes = KeyChanges.of_plan(draft.plan.value_changes)
-    change = Change(host, request, writes, whole, draft, exemptions)
+    change = Change(host, request, writes, draft.batch(), draft, exemptions)
     findings = await run_checks(change)
     response.transactions = len(change.transactions)
     _mask_exposed(request, findings, response)
     decide(change, findings, response)
-    return change.transactions
+    return change
 
 
-async def _commit(
-    host: Host,
-    request: t.ChangeRequest,
-    draft: Draft,
-    whole: t.BatchRequest,
-    batches: Sequence[Sequence[PlannedChange]],
-    response: t.ChangeResponse,
-) -> bool:
+async def _commit(change: Change, response: t.ChangeResponse) -> bool:
     """Write or roll out a checked plan. Return False if its keys have changed since."""
-    plan = draft.plan
+    host, request, draft = change.host, change.request, change.planned
+    plan, batches = draft.plan, change.transactions
     if request.rollout is not None:
         await _roll_out(host, plan, request.rollout, response, dry_run=request.dry_run)
         return True
     if request.dry_run:
         return True
+    is_split = len(batches) > 1 or _skips_changed(host, request, draft)
+    if is_split and change.retyped:
+        # These change no document while the values that they override exist.
+        await send_batch(host.send, change.with_retyped(t.BatchRequest()))
     if _skips_changed(host, request, draft):
         skipped = set(response.skipped)
         response.revision = await writer.write_unchanged(host, batches, skipped)
@@ -209,13 +202,14 @@ async def _commit(
     elif len(batches) > 1:
         response.revision = await writer.write_all(host, batches)
     else:
-        written = await send_batch(host.send, whole)
+        written = await send_batch(host.send, change.with_retyped(change.whole))
         if not written.succeeded:
             return False
         assert written.header is not None, "response has no header"
         response.revision = written.header.revision
     response.etag = ""
-    if draft.listing is not None and len(batches) == 1:
+    is_retyped = any(each.key.startswith(plan.prefix) for each in change.retyped)
+    if draft.listing is not None and len(batches) == 1 and not is_retyped:
         listed = [each for each in plan.changes if each.key.startswith(plan.prefix)]
         response.etag = state_tag(draft.listing, listed, response.revision)
     return True

@@ -15,6 +15,8 @@ class CheckRequest(Record):
         is_planned: Whether the writes come from a plan, which decides the types of its keys.
         document: The prefix of the document that the writes come from, if any.
         folders: Also find the stored files at these prefixes that cannot be read.
+        is_rollout: Whether the writes go to canaries first, so that no other key can join them.
+        masking_only: Find only the unmasked secrets, because the writes are a part of a change.
     """
 
     puts: list[PutRequest] = []
@@ -23,6 +25,8 @@ class CheckRequest(Record):
     is_planned: bool = False
     document: bytes = b""
     folders: list[bytes] = []
+    is_rollout: bool = False
+    masking_only: bool = False
 
     @property
     def common_prefix(self) -> bytes:
@@ -36,8 +40,14 @@ class CheckResponse(Record):
     Attributes:
         findings: One without a text only adds its key to the earlier ones of its kind.
         hints: The types that the puts should record for their keys, which the findings assume.
+        retyped: The types that the same revision must record for other keys, which inherit them
+            from a deleted value.
+        is_unfinished: Whether the member could not build all documents in time. The findings about
+            secrets are always complete.
     """
 
     header: ResponseHeader | None = None
     findings: list[Notice] = []
     hints: list[KeyHint] = []
+    retyped: list[KeyHint] = []
+    is_unfinished: bool = False

@@ -116,7 +116,7 @@ def _quoted(text: str) -> str:
     return f"'{escape_text(text[:INSTANCE_PREFIX_BYTES_MAX])}'"
 
 
-def _name_problem(name: str) -> str:
+def service_name_problem(name: str) -> str:
     """Return why a service of this name cannot have a definition, or an empty string."""
     return "" if _NAME.fullmatch(name) else f"invalid service name {_quoted(name)}; {_NAME_RULE}"
 
@@ -132,6 +132,17 @@ def checked_host(host: str) -> str:
     return host
 
 
+def host_of(layer: str, key: bytes) -> str:
+    """Return the host that a key or a folder names in place of a layer's ``HOST``, if any."""
+    folder, _, rest = (each.encode() for each in layer.partition(HOST))
+    name, slash, _ = key.removeprefix(folder).partition(b"/")
+    suffix = rest.partition(b"/")[0]
+    if not (key.startswith(folder) and slash and name.endswith(suffix)):
+        return ""
+    host = name.removesuffix(suffix).decode(errors="replace")
+    return host if _NAME.fullmatch(host) else ""
+
+
 def definition_key(name: str) -> bytes:
     """Return the key of a service's definition."""
     return DEFINITIONS + name.encode()
@@ -143,7 +154,7 @@ def checked_key(name: str) -> bytes:
     Raises:
         KvError: The name is invalid.
     """
-    if problem := _name_problem(name):
+    if problem := service_name_problem(name):
         raise KvError(Code.INVALID_ARGUMENT, problem)
     return definition_key(name)
 
@@ -186,7 +197,7 @@ def written_definition(put: PutRequest) -> Definition | None:
     """
     if put.key == DEFINITIONS and not put.value:
         return None  # A folder marker.
-    problem = _name_problem(put.key.removeprefix(DEFINITIONS).decode(errors="replace"))
+    problem = service_name_problem(put.key.removeprefix(DEFINITIONS).decode(errors="replace"))
     if put.lease:
         problem = "a definition must not expire; store it without a lease or TTL"
     if not problem:

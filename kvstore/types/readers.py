@@ -11,7 +11,7 @@ IDLE_REFRESH: Final = "idle"
 
 
 class ConfigReader(Record):
-    """A client that has read some layers in one format.
+    """A client that has read some layers in one format, or what a write is checked for.
 
     Attributes:
         user: Its user or token, or empty without authentication.
@@ -23,6 +23,10 @@ class ConfigReader(Record):
         revision: The revision of the last valid response that it got, or 0 if that is unknown.
         failed: Whether the last response was an error instead of a document.
         is_instance: Whether it is known from its reports, and so only while it runs.
+        service: The service, if it is known from a definition.
+        optional: The layers that a service's definition allows to be empty.
+        env_separator: The separator in a service's definition, if its format has variables.
+        is_layout: Whether its layers only follow from their names, and have no known format.
     """
 
     user: str = ""
@@ -34,10 +38,16 @@ class ConfigReader(Record):
     revision: Int64 = 0
     failed: bool = False
     is_instance: bool = False
+    service: str = ""
+    optional: list[bytes] = []
+    env_separator: str = ""
+    is_layout: bool = False
 
     @property
     def display_name(self) -> str:
-        """Its user and its address, for a message."""
+        """Its service, or else its user and its address, for a message."""
+        if self.service:
+            return f"service {self.service}"
         return f"{self.user or 'a client'} at {self.address or 'a Unix socket'}"
 
 
@@ -46,10 +56,13 @@ class ConfigReadersRequest(Record):
 
     Attributes:
         with_instances: Also list the reporting instances that writes are checked for.
+        checked: Instead, list all that writes are checked for: the defined services, those
+            instances, and the layout. A member of 0.14.0 ignores this.
     """
 
     prefix: bytes = b""
     with_instances: bool = False
+    checked: bool = False
 
 
 class ConfigReadersResponse(Record):

@@ -4,6 +4,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.changes.consequences import KeyChanges, Reader
 from kvstore.changes.exemptions import Exemptions
@@ -26,6 +28,7 @@ class Change:
         marks: The marks that a batch also writes, in the layers that it empties.
         is_objected: Whether a finding so far rejects it. The pipeline sets this.
         hints: The types that a batch should record. ``readers.py`` sets this.
+        retyped: The types to record for overrides whose base it deletes. ``readers.py`` sets this.
         transactions: The parts in which a plan is written. ``size.py`` sets this.
     """
 
@@ -38,6 +41,7 @@ class Change:
     marks: Sequence[bytes] = ()
     is_objected: bool = False
     hints: Sequence[t.KeyHint] = ()
+    retyped: Sequence[t.KeyHint] = ()
     transactions: Sequence[Sequence[PlannedChange]] = ()
     reader: Reader = field(init=False)
 
@@ -54,6 +58,16 @@ class Change:
     def is_rollout(self) -> bool:
         """Whether the writes go to canaries first."""
         return self.request.for_rollout or self.request.rollout is not None
+
+    def with_retyped(self, batch: t.BatchRequest, *, on_success: bool = True) -> t.BatchRequest:
+        """Add the writes that record ``retyped`` to one branch of a transaction."""
+        branch = batch.success if on_success else batch.failure
+        written = {each.request_put.key for each in branch if each.request_put}
+        hints = [each for each in self.retyped if each.key not in written]
+        puts = (t.PutRequest(each.key, ignore_value=True, ignore_lease=True) for each in hints)
+        branch = [*branch, *(t.RequestOp(request_put=put) for put in puts)]
+        batch = replace(batch, hints=[*batch.hints, *hints])
+        return replace(batch, success=branch) if on_success else replace(batch, failure=branch)
 
     def has_plan(self) -> bool:
         """Return whether it is a plan that changes something."""

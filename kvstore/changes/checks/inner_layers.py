@@ -9,7 +9,6 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
-from kvstore.changes.checks.readers import known_readers
 from kvstore.changes.checks.rule import Wording
 from kvstore.util.quoting import escape_bytes
 
@@ -25,12 +24,12 @@ async def _emptied(change: Change) -> AsyncIterator[t.Notice]:
     deleted = sorted(each.key for each in changes if each.value is None and not each.is_marker)
     if not deleted:
         return
-    readers = await known_readers(change.reader, prefix)
+    readers = await change.host.readers(prefix)
     layers = {it for each in readers for it in each.prefixes if it.startswith(prefix)} - {prefix}
     named = sorted(prefix + name for name in draft.named or ()) if layers else []
     for layer in sorted(layers):
         if _has_key(deleted, layer) and not _has_key(named, layer):
-            text = f"this empties {escape_bytes(layer)}, which a known reader uses as a layer"
+            text = f"this empties {escape_bytes(layer)}, which is a layer of a service"
             yield t.Notice("warning", t.NoticeKind.EMPTIED_LAYER, text, layer)
 
 
@@ -39,7 +38,7 @@ def _has_key(sorted_keys: Sequence[bytes], layer: bytes) -> bool:
     return position < len(sorted_keys) and sorted_keys[position].startswith(layer)
 
 
-CHECK: Final = Check(_emptied, _prunes, "whether this empties a reader's layer")
+CHECK: Final = Check(_emptied, _prunes)
 WORDING: Final = Wording(
     "the source has no keys for {keys}. Nothing was written; check the prefix '{prefix}'. If it is "
     "right, delete those keys first, or {override}",

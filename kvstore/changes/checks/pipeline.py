@@ -12,7 +12,7 @@ from kvstore.changes.checks.table import RULES
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.errors import conflict, how_to_force, how_to_unmask, some_keys
 from kvstore.changes.exemptions import Exemption
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes, escape_text
 
@@ -84,10 +84,21 @@ async def _run(rule: Rule, change: Change) -> list[t.Notice]:
         async for each in source:
             findings.append(each)  # noqa: PERF401 - it may fail later
     except KvError as error:
-        if rule.unfinished is Unfinished.FAIL or error.code is not Code.RESOURCE_EXHAUSTED:
+        if rule.unfinished is Unfinished.OBJECT and error.code is Code.RESOURCE_EXHAUSTED:
+            text = f"cannot check {question}: {escape_text(error.message)}"
+            findings.append(t.Notice.warning(rule.kind, text))
+        elif rule.unfinished is Unfinished.RETRY and ErrorKind.CHECK_TIMED_OUT.matches(error):
+            # A change that is rejected anyway needs no retry.
+            if not (change.request.force or change.is_objected or _rejecting(findings, change)):
+                error.hint = (
+                    "retry it, which continues the check; to write it unchecked, "
+                    f"{how_to_force(change.request)}"
+                )
+                raise
+            text = f"cannot check {question}: the member is too busy"
+            findings.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
+        else:
             raise
-        text = f"cannot check {question}: {escape_text(error.message)}"
-        findings.append(t.Notice.warning(rule.kind, text))
     return findings
 
 

@@ -3,14 +3,17 @@
 from collections.abc import AsyncIterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
-from kvstore.changes.consequences import KeyChanges, Reader
+from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.errors import is_too_large
+from kvstore.changes.host import Host
 from kvstore.client.lowlevel import is_unknown_call
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import NoticeKind, calls
-from kvstore.util.quoting import command, escape_bytes, some_of
+from kvstore.util.quoting import command, escape_bytes, escape_text, some_of
 
 
 async def _effects(change: Change) -> AsyncIterator[t.Notice]:
@@ -21,20 +24,63 @@ async def _effects(change: Change) -> AsyncIterator[t.Notice]:
         writes.hints,
         is_planned=change.draft is not None,
         document=change.draft.plan.prefix if change.draft and change.draft.is_document else b"",
+        is_rollout=change.is_rollout,
     )
     try:
         response = await change.host.send(calls.CHECK, request, idempotent=True)
     except KvError as error:
-        # etcd lacks the call, and has no readers either.
-        is_lacking = is_unknown_call(error) or is_too_large(error)
-        if is_lacking and not await known_readers(change.reader, request.common_prefix):
+        if ErrorKind.PERMISSION_DENIED.matches(error):
+            # The caller may not write these keys either, which the store reports.
             return
-        raise
-    change.hints = response.hints
-    for each in response.findings:
+        if not (is_unknown_call(error) or is_too_large(error)):
+            raise
+        response = await _without_documents(change.host, request, error)
+    change.hints, change.retyped = response.hints, response.retyped
+    for each in (*response.findings, *map(_retyped_notice, response.retyped)):
         yield each
+    if response.is_unfinished:
+        raise ErrorKind.CHECK_TIMED_OUT.error()
     async for each in _deleted_files(change, request.common_prefix):
         yield each
+
+
+async def _without_documents(
+    host: Host, request: t.CheckRequest, error: KvError
+) -> t.CheckResponse:
+    """Check a change that exceeds one request, or whose server lacks the call, as etcd does."""
+    findings = await _masking_in_parts(host, request) if is_too_large(error) else []
+    # Such a change takes several transactions, which ``size.py`` rejects if they have a reader.
+    if any(not each.is_layout for each in await host.readers(request.common_prefix)):
+        text = f"cannot check {CHECK.question}: {escape_text(error.message)}"
+        findings.append(t.Notice.warning(NoticeKind.UNCHECKED, text))
+    return t.CheckResponse(findings=findings)
+
+
+async def _masking_in_parts(host: Host, request: t.CheckRequest) -> list[t.Notice]:
+    """Halve a request's puts until they fit. The store rejects a single one that is too large."""
+    findings: list[t.Notice] = []
+    half = len(request.puts) // 2
+    for puts in (request.puts[:half], request.puts[half:]):
+        keys = {put.key for put in puts}
+        hints = [each for each in request.hints if each.key in keys]
+        part = replace(request, puts=puts, deletes=[], hints=hints, masking_only=True)
+        try:
+            findings += (await host.send(calls.CHECK, part, idempotent=True)).findings
+        except KvError as error:
+            if is_unknown_call(error):
+                break
+            if not is_too_large(error):
+                raise
+            findings += await _masking_in_parts(host, part) if len(puts) > 1 else []
+    return findings
+
+
+def _retyped_notice(hint: t.KeyHint) -> t.Notice:
+    text = (
+        f"{escape_bytes(hint.key)} has its type from a value that this change deletes, so the "
+        "change records that type"
+    )
+    return t.Notice.info(NoticeKind.PLAN, text)
 
 
 async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notice]:
@@ -50,12 +96,6 @@ async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notic
                 "stay; to list those afterward, run: "
                 f"{command('kvstore', 'rollout', 'status', layer)}",
             )
-
-
-async def known_readers(reader: Reader, prefix: bytes) -> list[t.ConfigReader]:
-    """List the readers of any key under a prefix, with the reporting instances."""
-    request = t.ConfigReadersRequest(prefix, with_instances=True)
-    return (await reader.read_extension(request, t.ConfigReadersResponse)).readers
 
 
 CHECK: Final = Check(_effects, question="whether this breaks a reader")

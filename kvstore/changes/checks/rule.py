@@ -30,6 +30,10 @@ class Unfinished(enum.Enum):
     WARN = enum.auto()
     OBJECT = enum.auto()
     """If it exceeds a limit, that is a finding of the rule's kind. Any other error fails."""
+    RETRY = enum.auto()
+    """If it runs out of time, the error is retryable, and ``force`` makes it a warning, so that a
+    repair works under load. Any other error fails.
+    """
     FAIL = enum.auto()
 
 

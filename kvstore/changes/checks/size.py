@@ -5,7 +5,6 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, Refusal
-from kvstore.changes.checks.readers import known_readers
 from kvstore.changes.errors import conflict, how_to_force
 from kvstore.errors import ErrorKind
 from kvstore.util.prefixes import common_prefix
@@ -31,9 +30,9 @@ async def _partial(change: Change) -> AsyncIterator[t.Notice]:
     limit, advice = "", " raise the members' --max-request-bytes,"
     if len(keys) > t.BATCH_CHANGES_MAX:
         limit, advice = f" of at most {t.BATCH_CHANGES_MAX:,} keys", ""
-    for each in await known_readers(change.reader, common_prefix(keys)):
+    for each in await change.host.readers(common_prefix(keys)):
         layers = tuple(each.prefixes)
-        if any(key.startswith(layers) for key in keys):
+        if not each.is_layout and any(key.startswith(layers) for key in keys):
             error = conflict(
                 ErrorKind.PARTIAL_UPDATE,
                 f"it needs {len(change.transactions)} transactions, and "

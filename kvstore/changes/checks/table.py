@@ -27,7 +27,7 @@ from kvstore.types import NoticeKind as Kind
 
 ADVISES, REJECTS, ENDS = Level
 FORCE, UNMASK = Override
-WARN, OBJECT, FAIL = Unfinished
+WARN, OBJECT, RETRY, FAIL = Unfinished
 
 _ANYWAY: Final = "{first}. Nothing was written{more}; to write it anyway, {override}"
 _IN_ALL: Final = ", and there are {count} such problems in all"
@@ -44,7 +44,7 @@ RULES: Final = (
     Rule(Kind.OWNERSHIP,           ownership.CHECK,      ENDS,    None,     FAIL),
     Rule(invalid_definitions.KIND, invalid_definitions.CHECK, ENDS, None,   FAIL,
          ErrorKind.INVALID_DEFINITION, is_correctable=True),
-    Rule(Kind.EMPTIED_LAYER,       inner_layers.CHECK,   REJECTS, FORCE,    WARN,
+    Rule(Kind.EMPTIED_LAYER,       inner_layers.CHECK,   REJECTS, FORCE,    FAIL,
          ErrorKind.EMPTIES_LAYER, inner_layers.WORDING),
     Rule(Kind.SOURCE,              source.OBJECTION,     REJECTS, None,     FAIL),
     Rule(Kind.DOUBTFUL_SOURCE,     source.DOUBT,         REJECTS, FORCE,    FAIL),
@@ -55,9 +55,9 @@ RULES: Final = (
     Rule(Kind.UNINTENDED_ACCESS,   gateway.CHECK,        REJECTS, FORCE,    OBJECT,
          ErrorKind.UNINTENDED_ACCESS, _ACCESS, is_correctable=True),
     Rule(Kind.PLAN,                advice.CHECK,         ADVISES, None,     FAIL),
-    Rule(Kind.BROKEN_READER,       readers.CHECK,        REJECTS, FORCE,    WARN,
+    Rule(Kind.BROKEN_READER,       readers.CHECK,        REJECTS, FORCE,    RETRY,
          ErrorKind.BREAKS_READER, _BROKEN, is_correctable=True),
-    Rule(Kind.WRONG_TYPE,          readers.CHECK,        REJECTS, FORCE,    WARN,
+    Rule(Kind.WRONG_TYPE,          readers.CHECK,        REJECTS, FORCE,    RETRY,
          ErrorKind.WRONG_TYPE, _MISTYPED, is_correctable=True),
     Rule(Kind.ROLLOUT,             rollouts.AFFECTED,    ADVISES, None,     WARN),
     Rule(Kind.ROLLOUT_IN_PROGRESS, rollouts.IN_PROGRESS, ENDS,    None,     FAIL),
@@ -68,7 +68,7 @@ RULES: Final = (
     Rule(Kind.VIOLATION,           schemas.CHECK,        ENDS,    None,     FAIL,
          ErrorKind.POLICY_VIOLATION, is_correctable=True),
     Rule(Kind.PARTIAL_UPDATE,      size.ATOMIC,          REJECTS, FORCE,    FAIL),
-    Rule(Kind.UNMASKS_SECRET,      readers.CHECK,        REJECTS, UNMASK,   WARN,
+    Rule(Kind.UNMASKS_SECRET,      readers.CHECK,        REJECTS, UNMASK,   RETRY,
          ErrorKind.UNMASKS_SECRET, _UNMASKED, is_correctable=True),
 )
 # fmt: on

@@ -35,12 +35,14 @@ async def run_batch(
     decide(change, await run_checks(change), response)
     response.hints = _attachable(change.hints, batch)
     batch = replace(batch, hints=[*batch.hints, *response.hints])
+    # A caller that writes the batch itself learns from these that it needs the engine.
+    response.hints += change.retyped
     response.transactions = 1
     if not request.dry_run:
         branch = batch.success if holds else batch.failure
-        marked = [*branch, *map(_put_if_new, marks)]
+        marked = [*branch, *(_put_if_new(host, each) for each in marks)]
         batch = replace(batch, success=marked) if holds else replace(batch, failure=marked)
-        response.result = await _write(host.send, batch)
+        response.result = await _write(host.send, change.with_retyped(batch, on_success=holds))
         if response.result.succeeded == holds:
             del response.result.responses[len(branch) :]
         assert response.result.header is not None, "response has no header"
@@ -55,10 +57,11 @@ def _attachable(hints: Iterable[t.KeyHint], batch: t.BatchRequest) -> list[t.Key
     return [each for each in hints if each.key in keys and counts[each.key] == 1]
 
 
-def _put_if_new(key: bytes) -> t.RequestOp:
+def _put_if_new(host: Host, key: bytes) -> t.RequestOp:
     is_new = t.Compare(target=t.CompareTarget.VERSION, key=key, version=0)
     put = t.RequestOp(request_put=t.PutRequest(key))
-    return t.RequestOp(request_txn=t.TxnRequest([is_new], [put]))
+    # A condition needs read permission.
+    return t.RequestOp(request_txn=t.TxnRequest([is_new], [put])) if host.may_read(key) else put
 
 
 async def _write(send: Send, batch: t.BatchRequest) -> t.TxnResponse:

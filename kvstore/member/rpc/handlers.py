@@ -9,7 +9,6 @@ from kvstore.member.rpc.access import AccessHandlers
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.handlers import CheckHandlers
-from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.cluster import ClusterHandlers
 from kvstore.member.rpc.credentials.authorization import Authorizer
 from kvstore.member.rpc.credentials.issuers import IssuerVerifier
@@ -38,12 +37,14 @@ from kvstore.member.rpc.maintenance import MaintenanceHandlers
 from kvstore.member.rpc.ownership.guard import OwnershipGuard
 from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.write_guard import WriteGuard
+from kvstore.member.rpc.readers.checked import CheckedReaders
+from kvstore.member.rpc.readers.definitions import DefinitionIndex
 from kvstore.member.rpc.readers.handlers import ReaderHandlers
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.rollouts.handlers import RolloutHandlers
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.search import SearchHandlers
 from kvstore.member.rpc.service_accounts import CredentialHandlers
 from kvstore.member.rpc.system_access import SystemAccess
@@ -123,14 +124,14 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         layer_cache_bytes(node.memory_limit),
     )
     documents = Documents(access, checker, tasks)
-    layers = KnownLayers()
-    registry = ReaderRegistry(
-        access, node.view, node.peers, node.notes, node.credential_time, layers
-    )
-    reports = ReportIndex(access, node.hub, layers, tasks)
+    registry = ReaderRegistry(access, node.view, node.peers, node.notes, node.credential_time)
+    reports = ReportIndex(access, node.hub, tasks)
+    definitions = DefinitionIndex(access, node.hub, tasks)
+    node.before_stop.append(definitions.stop)
     instance_readers = InstanceReaders(access, reports)
-    readers = ReaderHandlers(access, registry, instance_readers, tasks)
-    checks = CheckHandlers(access, documents, checker, tasks, layers, readers.under)
+    checked_readers = CheckedReaders(access, definitions, instance_readers)
+    readers = ReaderHandlers(access, registry, instance_readers, checked_readers, tasks)
+    checks = CheckHandlers(access, documents, checker, tasks, checked_readers)
     policies = PolicyHandlers(backend, checker, tasks, checks)
     kv = KvHandlers(
         backend,
@@ -170,7 +171,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         documents,
         reads,
         # Its own thread, so that a large file does not delay the validation of other writes.
-        DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks, reports),
+        DocumentHandlers(
+            access, documents, Workers(node.new_lane, node.clock), tasks, reports, checked_readers
+        ),
         ExplainHandlers(access, documents, instance_readers, checks.view_violations, tasks),
         readers,
         watch,

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
-from kvstore.types import SKIPPED_FORBIDDEN, InstanceReport, Rollout
+from kvstore.types import SKIPPED_FORBIDDEN, ConfigReader, InstanceReport, Rollout
+from kvstore.types.definitions import definition_key
 from kvstore.types.redaction import without_details
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
@@ -40,6 +41,16 @@ class Visibility:
     def reader_layers(self, layers: Iterable[bytes]) -> list[bytes]:
         """Hide each layer of which the caller may read nothing."""
         return [each if self._shows(each) else HIDDEN_LAYER for each in layers]
+
+    def reader(self, reader: ConfigReader) -> ConfigReader:
+        """Return a copy without the layers and the service that the caller may not read."""
+        is_hidden = reader.service and not self._readable.covers_key(definition_key(reader.service))
+        return replace(
+            reader,
+            prefixes=self.reader_layers(reader.prefixes),
+            optional=self.reader_layers(reader.optional),
+            service=HIDDEN_LAYER.decode() if is_hidden else reader.service,
+        )
 
     def instance_layers(self, layers: Iterable[bytes]) -> list[bytes]:
         """Hide the same layers, but keep them distinct, because rollouts group by them."""

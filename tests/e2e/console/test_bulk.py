@@ -185,9 +185,8 @@ def test_copy_beyond_one_revision_needs_a_selection(page: Page, db: Store) -> No
 
 
 def test_change_that_breaks_a_reader_needs_force(page: Page, db: Store) -> None:
-    url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix=bulk/read/&format=json"
     db.put("bulk/read/db/port", "1")
-    assert page.request.get(url).ok
+    db.put("service-definitions/bulk", '{"layers": ["bulk/read/"]}')
     open_action(page, "import", prefix="bulk/read/")
     choose_file(page, "keys.yaml", b"prefix: bulk/read/\nkeys:\n  db: scalar\n")
     page.get_by_role("button", name="Import 1 key…").click()

@@ -6,6 +6,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from kvstore import types as t
+from kvstore.types.definitions import Definition, definition_key, encode_definition
 from tests.e2e.console import rollouts
 from tests.e2e.console.editor import editor, set_text, text_of
 from tests.e2e.console.rollouts import MARKUP, Shop, button
@@ -61,6 +62,8 @@ def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
     shop.root.policy_set(t.Policy(base.encode(), schema=schema))
     layers = f"prefix={base}&optional={base}&prefix={shop.prefix}"
     shop.send("ann", "GET", f"/v1/config?{layers}&format=json")
+    definition = Definition((base, shop.prefix), optional=(base,))
+    shop.root.put(definition_key("listed"), encode_definition(definition))
     shop.report("poller")
     page = shop.open("ann", "document")
     rows = page.get_by_role("table", name="Readers").get_by_role("row")
@@ -71,7 +74,7 @@ def test_readers_are_listed_and_named_in_warnings(shop: Shop) -> None:
     assert faults(page) == []
     set_text(page, "rps: many\n")
     dialog = review(page)
-    expect(dialog).to_contain_text("ann at ")
+    expect(dialog).to_contain_text("service ")
     expect(dialog).to_contain_text("in json format:")
 
 

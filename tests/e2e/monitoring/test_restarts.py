@@ -24,7 +24,6 @@ from tests.e2e.monitoring.site import Site
 from tests.e2e.processes import Program
 from tests.e2e.prometheus import needs_prometheus
 from tests.e2e.versions import Versions, run
-from tests.support.findings import texts
 
 pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
@@ -51,11 +50,10 @@ def read_once(site: Site) -> None:
     assert site.rest("GET", target, member=site.cluster.members[1]) == 200
 
 
-def warns_about_the_reader(site: Site) -> bool:
-    puts = [t.PutRequest(b"shop/path", b"/")]
+def lists_the_reader(site: Site) -> bool:
     with site.client() as client:
-        check = client.call(calls.CHECK, t.CheckRequest(puts, is_planned=True))
-    return any("protected variable PATH" in each for each in texts(check))
+        readers = client.call(calls.CONFIG_READERS, t.ConfigReadersRequest(b"shop/")).readers
+    return any(each.format == "env" for each in readers)
 
 
 def take_backup(site: Site) -> None:
@@ -104,7 +102,7 @@ class Condition(NamedTuple):
 
 
 CONDITIONS: Final = (
-    Condition("reader", lambda it: read_once(it.site), lambda it: warns_about_the_reader(it.site)),
+    Condition("reader", lambda it: read_once(it.site), lambda it: lists_the_reader(it.site)),
     Condition("backup", lambda it: take_backup(it.site), lambda it: knows_the_backup(it.site)),
     Condition(
         "crashed service",
@@ -176,8 +174,8 @@ def test_upgrade_keeps_the_readers_and_backups(site: Site) -> None:
     take_backup(site)
     for member in site.cluster.members:
         versions.upgrade(member)
-        assert warns_about_the_reader(site)
+        assert lists_the_reader(site)
         assert knows_the_backup(site)
     versions.roll_back(site.cluster.members[0])
-    assert warns_about_the_reader(site)
+    assert lists_the_reader(site)
     assert knows_the_backup(site)

@@ -133,6 +133,9 @@ class Team:
     def add_instance(self, service: Service) -> None:
         """Start an instance, and check that it has the current document."""
         port = next(self._ports)
+        # An earlier release lacks 'service add', but stores the key.
+        definition = shlex.quote(json.dumps({"layers": service.layers}))
+        self.admin(f"kvstore put service-definitions/{service.name} {definition}")
         layers = "".join(f"prefix={layer}&" for layer in service.layers)
         ready = self.site.directory / f"{port}.ready"
         instance = self._launch(

@@ -41,6 +41,14 @@ def add_reader(kvstore_server):
     return add_reader
 
 
+@pytest.fixture
+def define(run):
+    def define(format_name, layer):
+        assert run("service", "add", "web", f"--prefix={layer}", f"--format={format_name}")[0] == 0
+
+    return define
+
+
 @pytest.mark.usefixtures("db")
 def test_readers_are_listed(add_reader, run):
     assert run("readers", "shop/")[1].startswith(b"no readers\ncomplete since ")
@@ -80,15 +88,13 @@ def test_running_instances_and_clients_are_in_one_list(add_reader, db, kvstore_s
         assert (polling[2] != "running", polling[-1]) == (True, "one")
 
 
-def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db, run):
+def test_put_del_and_apply_name_the_reader_that_they_break(apply, db, run):
     db.put("prod/server/host", "b")
     assert run("put", "shop/LD_PRELOAD", "a")[2] == ""
     assert list(check_documents(Client.of(db.transport), [])) == []
     db.delete("shop/LD_PRELOAD")
-    add_reader("env", "shop/", "prod/", is_required=True)
-    warning = (
-        "warning: web at 10.0.0.7 reads shop/ + prod/ in env format: with this change, reading"
-    )
+    assert run("service", "add", "web", "--prefix=shop/", "--prefix=prod/", "--format=env")[0] == 0
+    warning = "warning: service web reads shop/ + prod/ in env format: with this change, reading"
     assert run("put", "prod/server/port", "81")[2] == ""
     assert run("del", "prod/server/port")[2] == ""
     assert run("put", "prod/path", "/", "--force")[2].startswith(warning)
@@ -96,7 +102,7 @@ def test_put_del_and_apply_name_the_reader_that_they_break(add_reader, apply, db
     assert "marks it as empty" in run("del", "--dry-run", "prod/server/host")[2]
     errors = run("del", "--dry-run", "--prefix", "prod/")[2]
     assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
-    add_reader("json", "prod/")
+    assert run("service", "add", "job", "--prefix=prod/", "--optional=prod/")[0] == 0
     assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
     assert apply("home: /", options=["--force"])[2].count(warning) == 1
 
@@ -175,10 +181,10 @@ def test_apply_stores_no_mask(apply, db):
     ],
 )
 @pytest.mark.usefixtures("apply")
-def test_forced_put_warns_and_doctor_names_the_prefix(add_reader, db, run, key, value, problem):
+def test_forced_put_warns_and_doctor_names_the_prefix(define, db, run, key, value, problem):
     client = Client.of(db.transport)
-    add_reader("env", "shop/")
-    add_reader("dotenv", "shop/")
+    define("env", "shop/")
+    define("dotenv", "shop/")
     db.put("plain/a", "1")
     db.put("plain/a/b", "1")
     assert list(check_documents(client, [])) == []
@@ -187,7 +193,7 @@ def test_forced_put_warns_and_doctor_names_the_prefix(add_reader, db, run, key, 
     expected = f"/v1/config cannot serve shop/ in {problem}"
     formats, _, reason = problem.partition(": ")
     if "env" in formats:
-        assert "warning: web at 10.0.0.7 reads shop/ in dotenv format" in errors
+        assert "warning: service web reads shop/ in dotenv format" in errors
         assert reason in errors
     else:
         assert f"warning: shop/{key}: with this key, {expected}" in errors
@@ -203,7 +209,7 @@ def test_forced_put_warns_and_doctor_names_the_prefix(add_reader, db, run, key, 
     "file", ["port: 80\ndb: {host: a}", "db: {host: a}\nlog: {level: b}", "db: {host: a, port: 1}"]
 )
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_prefix_is_found_among_other_files(add_reader, db, run, tmp_path, file, is_restored):
+def test_prefix_is_found_among_other_files(define, db, run, tmp_path, file, is_restored):
     (path := tmp_path / "app.yaml").write_text(file)
     for name in ("cart", "shop"):
         assert run("apply", "--yes", f"--prefix=config/{name}/", str(path))[0] == 0
@@ -214,14 +220,14 @@ def test_prefix_is_found_among_other_files(add_reader, db, run, tmp_path, file, 
     assert run("put", "config/other/app.yaml", "{")[2].count("cannot serve") == 0
     assert "serve config/shop/ in any" in run("put", "config/shop/app.yaml", "{")[2]
     db.delete("config/shop/app.yaml")
-    add_reader("env", "config/shop/")
-    db.put("config/shop/HOME", "/")
+    define("env", "config/shop/")
+    db.put("config/shop/HOME", "/", force=True)
     (finding,) = check_documents(Client.of(db.transport), [])
     assert re.findall(r"serve (\S+)", finding.advice) == ["config/shop/"]
 
 
-def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(add_reader, apply, db, run):
-    add_reader("env", "shop/")
+def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(define, apply, db, run):
+    define("env", "shop/")
     assert run("put", "shop/server/user", "a")[2] == ""
     assert "protected variable PATH" in apply("path: /a", options=["--force"])[2]
     assert run("put", "shop/path", "/b")[2] == ""

@@ -19,6 +19,7 @@ from kvstore.member.metrics.definition import families
 from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.rpc.credentials.support import create, set_up
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -53,8 +54,9 @@ async def read_once(cluster: Cluster) -> None:
     await RestClient(cluster[0], replace(ANONYMOUS_CALLER, address="10.0.0.7"))("GET", URL)
 
 
-async def reader_at_startup(cluster: Cluster) -> Observer:
+async def defined_service(cluster: Cluster) -> Observer:
     await read_once(cluster)
+    await define(cluster[0], "shop")
 
     async def observe(host: Host) -> list[str]:
         target = "/v1/config?prefix=prod/&dry_run&force"
@@ -163,7 +165,7 @@ class Condition(NamedTuple):
 
 
 CONDITIONS = (
-    Condition(reader_at_startup, ["a client at 10.0.0.7 reads base/ + prod/ in json format"]),
+    Condition(defined_service, ["service shop reads base/ + prod/ in json format"]),
     Condition(age_of_read, True),
     Condition(backup, False),
     Condition(lack_of_backups, True),

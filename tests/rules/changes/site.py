@@ -20,6 +20,7 @@ from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.testing import MemoryServer
+from kvstore.types.definitions import Definition, definition_key, encode_definition
 from tests.e2e.cluster import free_ports
 
 Run = Callable[..., tuple[int, bytes, str]]
@@ -100,9 +101,14 @@ class Site:
         except (KvstoreError, ValueError) as error:
             raise RejectedError(str(error)) from error
 
-    def contents(self) -> dict[str, str]:
-        """Return the values of all keys, except reserved ones."""
-        items = self.db.items("")
+    def define(self, name: str, *layers: str, formats: str = "json") -> None:
+        """Store a service's definition, so that writes are checked for it."""
+        definition = Definition(layers, formats=tuple(formats.split()))
+        self.client.put(definition_key(name), encode_definition(definition))
+
+    def contents(self, prefix: str = "") -> dict[str, str]:
+        """Return the values of the keys under a prefix, except reserved ones."""
+        items = self.db.items(prefix)
         return {item.key: item.text for item in items if not item.key.startswith("__kvstore/")}
 
 

@@ -29,13 +29,13 @@ def b64(text: str) -> str:
 
 def test_large_change_is_split_unless_a_reader_would_see_half_of_it(site):
     site.db.put("shop/port", "80")
-    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+    site.define("shop", "shop/")
     assert site.change(t.ChangeRequest(b"mail/", keys=LARGE))["transactions"] == "2"
-    with pytest.raises(RejectedError, match="2 transactions, and a client at"):
+    with pytest.raises(RejectedError, match="2 transactions, and service shop"):
         site.change(t.ChangeRequest(b"shop/", keys=LARGE))
-    assert list(site.contents()) == ["mail/0", "mail/1", "shop/port"]
+    assert list(site.contents()) == ["mail/0", "mail/1", "service-definitions/shop", "shop/port"]
     site.change(t.ChangeRequest(b"shop/", keys=LARGE, force=True))
-    assert len(site.contents()) == 5
+    assert len(site.contents()) == 6
 
 
 def test_rejection_names_the_control_that_overrides_it(site):

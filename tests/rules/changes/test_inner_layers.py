@@ -14,7 +14,7 @@ EMPTIES = "would empty a reader's layer: the source has no keys for svc/b/"
 
 
 def read(site):
-    site.rest("GET", "/v1/config?prefix=svc/b/&format=json")
+    site.define("b", "svc/b/")
 
 
 def serve(site):
@@ -103,7 +103,7 @@ def test_tree_empties_only_a_layer_that_came_from_it(site, monkeypatch, tmp_path
     command = f"apply {top}/svc --prefix svc/ --prune --yes"
     if is_own:
         assert "warning" not in site.cli(command)
-        assert site.contents() == {"svc/a/port": "1", "svc/b/": ""}
+        assert site.contents("svc/") == {"svc/a/port": "1", "svc/b/": ""}
     else:
         with pytest.raises(RejectedError, match=EMPTIES):
             site.cli(command)

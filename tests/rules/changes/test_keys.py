@@ -31,7 +31,7 @@ NO_INPUT = Rule(
 def with_reader(site: Site) -> None:
     site.db.apply("shop/", {"greeting": "hello", "port": 80})
     site.db.put("drafts/greeting", "hey")
-    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+    site.define("shop", "shop/")
 
 
 def edit(site: Site, key: str, options: str) -> object:

@@ -20,10 +20,10 @@ MISSING = "no keys under app/prod/; check the spelling, or store the keys"
 
 
 def serve(site):
-    """Store a value at revision 2 and its override at 3, and read them."""
+    """Store a value at revision 2 and its override at 3, and define their service."""
     site.db.apply("app/base/", {"debug": False})
     site.db.apply("app/prod/", {"debug": True})
-    site.rest("GET", READ)
+    site.define("app", "app/base/", "app/prod/")
 
 
 def prune(site, _):
@@ -94,7 +94,7 @@ LAST_PROPERTY = Rule(
 def serve_untyped(site):
     site.db.apply("app/base/", {"debug": False})
     site.db.txn(then=[op.put("app/prod/debug", "true"), op.put("app/prod/.types/a=number/", "")])
-    site.rest("GET", READ)
+    site.define("app", "app/base/", "app/prod/")
 
 
 LAST_UNTYPED_PROPERTY = Rule(
@@ -146,7 +146,7 @@ def test_no_mark_for_an_unknown_layer_a_whole_prefix_or_the_mark_itself(site):
     site.cli("del --prefix app/prod/")
     site.cli("put app/prod/ ''")
     site.cli("del app/prod/")
-    assert site.contents() == {"app/base/debug": "false"}
+    assert site.contents("app/") == {"app/base/debug": "false"}
 
 
 def test_no_prune_deletes_the_mark(site):
@@ -211,13 +211,13 @@ def test_file_with_only_comments_follows_the_rules_of_a_prune(site):
         site.cli("apply prod.yaml --prefix app/ --prune --yes")
     assert site.rest("GET", READ)["debug"] is True
     comment_out(site, None)
-    assert list(site.contents()) == ["app/base/debug", "app/prod/", "app/prod/token"]
+    assert list(site.contents("app/")) == ["app/base/debug", "app/prod/", "app/prod/token"]
 
 
 def test_rollout_below_a_layer_is_widened_to_mark_it(site):
     site.db.apply("app/base/", {"debug": False})
     site.db.apply("app/prod/", {"db": {"port": 1}})
-    site.rest("GET", READ)
+    site.define("app", "app/base/", "app/prod/")
     started = roll_out_key(site, "app/prod/db/port", "app/prod/db/")
     assert started["prefix"] == "app/prod/"
     (listed,) = site.rest("GET", f"/v1/rollouts/app/prod/db/?id={started['id']}")["rollouts"]

@@ -19,7 +19,7 @@ NULL = "port: 81\ndb: null\n"
 def serve(site):
     site.db.apply("base/", BASE)
     site.db.apply("prod/", {"port": 81, "db": {"pool": 9}})
-    site.rest("GET", f"{READ}json")
+    site.define("shop", "base/", "prod/")
 
 
 def apply(site, text, prefix="prod/"):

@@ -1,7 +1,6 @@
-"""No change takes a known reader's document away, or shows it half of an update."""
+"""No change takes a service's document away, or shows it half of an update."""
 
 import json
-import shlex
 
 import pytest
 
@@ -13,16 +12,16 @@ from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 READ = "/v1/config?prefix=base/&prefix=shop/&format=json"
-NAMED = r"a client at 127\.0\.0\.1 reads base/ \+ shop/ in json format"
+NAMED = r"service shop reads base/ \+ shop/ in json format"
 
 
 def serve(site):
-    """Store a schema and an override that it does not cover, and read them together."""
+    """Define a service whose base has a schema, which does not cover its override."""
     site.db.apply("base/", {"port": 80, "host": "db1"})
     site.db.apply("shop/", {"port": 81, "host": "db2"})
     schema = json.dumps({"properties": {"port": {"type": "integer"}}})
     site.client.policy_set(t.Policy(b"base/", schema=schema))
-    site.rest("GET", READ)
+    site.define("shop", "base/", "shop/")
 
 
 def flag(force, text):
@@ -94,7 +93,7 @@ REVERTING = Rule(
         "python": lambda site, to: site.python(lambda db: db.revert("shop/", to)),
     },
     outcomes=[
-        Rejected("unreadable", 4, NAMED, kind="breaks_reader"),
+        Rejected("unreadable", 5, NAMED, kind="breaks_reader"),
         Done("readable", 3, {"shop/port": "81"}),
     ],
 )
@@ -103,7 +102,7 @@ REVERTING = Rule(
 def serve_strings(site):
     site.db.apply("shop/", {"host": "db1", "name": "shop", "port": 80})
     site.client.policy_set(t.Policy(b"shop/", schema=json.dumps({"required": ["host"]})))
-    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+    site.define("shop", "shop/")
 
 
 DELETING = Rule(
@@ -126,7 +125,7 @@ DELETING = Rule(
 
 def serve_sections(site):
     site.db.apply("shop/", {"port": 80, "db": {"host": "db1"}})
-    site.rest("GET", "/v1/config?prefix=shop/&format=json")
+    site.define("shop", "shop/")
 
 
 NESTING = Rule(
@@ -153,10 +152,10 @@ NESTING = Rule(
 )
 
 
-def test_other_new_keys_stay_plain_puts(site):
+def test_writes_outside_layers_stay_plain(site):
     serve_sections(site)
     site.db.put("unread/port", "80")
-    for key in (b"shop/db/name", b"shop/d", b"shop/ports/http", b"unread/port/http"):
+    for key in (b"shopping/port", b"unread/port", b"unread/port/http"):
         assert not site.server.service.gate.checks_put(key, b"x")
 
 
@@ -189,38 +188,29 @@ def test_rollout_that_would_break_a_reader_is_not_started(site):
 
 def test_whole_layer_can_be_deleted(site):
     serve(site)
-    site.rest("GET", f"{READ}&required")
     deletion = t.RequestOp(request_delete_range=t.DeleteRangeRequest(b"shop/", b"shop0"))
     request = t.ChangeRequest(batch=t.BatchRequest(success=[deletion]))
     assert any("reading it fails" in it for it in run_change(site.db.transport, request).warnings)
     assert not list(site.db.items("shop/"))
 
 
-def test_put_over_an_untyped_key_is_checked_only_in_an_overriding_layer(site):
+def test_put_over_an_untyped_key_is_checked_if_it_may_lose_its_type(site):
     site.db.txn(then=[op.put("base/port", "80"), op.put("shop/port", "81")])
     schema = json.dumps({"properties": {"port": {"type": "integer"}}})
     site.client.policy_set(t.Policy(b"base/", schema=schema))
-    site.rest("GET", READ)
-    assert not site.server.service.gate.checks_put(b"base/port", b"many")
+    site.define("shop", "base/", "shop/")
+    assert not site.server.service.gate.checks_put(b"shop/port", b"82")
     with pytest.raises(RejectedError, match=NAMED):
         site.rest("PUT", "/v1/kv/shop/port", "many")
 
 
-def test_command_in_the_error_forgets_the_reader_until_it_reads_again(site):
-    serve(site)
-    with pytest.raises(RejectedError, match="409") as raised:
-        site.rest("PUT", "/v1/kv/shop/port", "many")
-    command = str(raised.value).partition("run 'kvstore ")[2].partition("'")[0]
-    assert shlex.split(command) == ["readers", "shop/", "--forget", "127.0.0.1"]
+def test_client_is_listed_until_it_is_forgotten_and_never_rejects_a_write(site):
+    site.db.apply("shop/", {"port": 80})
+    site.rest("GET", "/v1/config?prefix=shop/&format=env")
+    assert site.rest("PATCH", "/v1/config?prefix=shop/", {"path": "/"})["warnings"] == []
     assert site.cli("readers mail/ --forget 127.0.0.1") == "forgot 0 readers\n"
     assert site.rest("DELETE", "/v1/readers/shop/?address=192.0.2.1") == {"forgotten": 0}
-    assert site.cli(command) == "forgot 1 reader\n"
-    for port in ("many", 81):
-        site.rest("PATCH", "/v1/config?prefix=shop/", {"port": port})
-    site.server.advance(1)
-    site.rest("GET", READ)
-    with pytest.raises(RejectedError, match=NAMED):
-        site.rest("PUT", "/v1/kv/shop/port", "many")
+    assert site.cli("readers shop/ --forget 127.0.0.1") == "forgot 1 reader\n"
 
 
 @pytest.mark.parametrize(
@@ -234,7 +224,7 @@ def test_several_transactions_need_force_if_the_layer_has_a_reader(
     keys = [t.SourceKey(b"%d" % number, b"x" * 900_000) for number in range(2)]
     request = t.ChangeRequest(prefix, keys=t.KeysSource(keys), force=force)
     if is_rejected:
-        with pytest.raises(KvError, match="2 transactions, and a client at") as raised:
+        with pytest.raises(KvError, match="2 transactions, and service shop") as raised:
             run_change(site.db.transport, request)
         assert ErrorKind.PARTIAL_UPDATE.matches(raised.value)
         assert "raise the members' --max-request-bytes" in raised.value.message
@@ -253,7 +243,7 @@ def test_backup_is_restored_in_several_transactions_despite_a_reader(site):
 
 def test_put_that_its_own_policy_rejects_warns_about_no_reader(site):
     serve(site)
-    site.rest("GET", "/v1/config?prefix=base/&format=json")
+    site.define("base", "base/")
     with pytest.raises(RejectedError, match="is not an integer") as raised:
         site.cli("put base/port many")
     assert "reading it fails" not in str(raised.value)

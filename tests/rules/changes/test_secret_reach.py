@@ -69,8 +69,7 @@ def layers(site):
     for layer in ("base", "shop", "prod"):
         site.db.put(f"config/{layer}/name", layer)
     site.cli("put config/shop/db/pin hunter2 --secret")
-    query = "prefix=config/base/&prefix=config/shop/&prefix=config/prod/"
-    site.rest("GET", f"/v1/config?{query}&format=json")
+    site.define("shop", "config/base/", "config/shop/", "config/prod/")
     return site
 
 

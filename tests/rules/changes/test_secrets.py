@@ -11,7 +11,7 @@ from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 def read_layers(site):
     mask(PIN, "prod/db/token")(site)
-    site.rest("GET", "/v1/config?prefix=shop/&prefix=prod/&format=json")
+    site.define("shop", "shop/", "prod/")
 
 
 OVERRIDING = ("name: prod\ndb: {pin: hunter3}", "yaml")

@@ -98,7 +98,7 @@ def with_overrides(site: Site) -> None:
     """Create overrides with puts, which record no type."""
     site.db.apply("shop/", SHOP | {"ids": [1]})
     site.db.put("prod/", "")
-    site.rest("GET", LAYERS)
+    site.define("shop", "shop/", "prod/")
     for name, text in ("debug", "true"), ("port", "81"), ("ids", "[2]"), ("name", "7"):
         site.rest("PUT", f"/v1/kv/prod/{name}", text)
 
@@ -184,13 +184,13 @@ def test_key_whose_value_does_not_fit_accepts_another(site):
 
 
 @pytest.mark.parametrize("way", [each for each in TYPE.ways if each != "cli: edit"])
-def test_override_must_fit_the_type_that_it_inherits_for_a_known_reader(site, way):
+def test_override_must_fit_the_type_that_it_inherits_for_a_service(site, way):
     put, url = partial(TYPE.ways[way], site), "/v1/config?prefix=shop/&prefix=prod/&format="
     with_documents(site)
     site.db.put("prod/", "")
-    site.rest("GET", f"{url}properties")
+    site.define("shop", "shop/", "prod/", formats="properties")
     put(("prod/port", "${PORT}", ""))
-    site.rest("GET", f"{url}json")
+    site.define("shop", "shop/", "prod/")
     with pytest.raises(RejectedError, match=r"not true or false, unlike shop/debug.*[Ff]orce"):
         put(("prod/debug", "off", ""))
     put(("prod/debug", "off", "force"))
@@ -207,7 +207,7 @@ def test_put_over_an_unquoted_value_stays_unquoted(site, way, layer):
     url = "/v1/config?prefix=shop/&prefix=prod/&format="
     site.db.apply("shop/", "ssl: on\nmode: 0644\nname: shop\n", format="yaml")
     site.db.put("prod/", "")
-    site.rest("GET", f"{url}yaml")
+    site.define("shop", "shop/", "prod/", formats="yaml")
     for name, text in ("ssl", "off"), ("mode", "0600"), ("name", "off"):
         assert "warning" not in str(TYPE.ways[way](site, (layer + name, text, "")))
     assert site.rest("GET", f"{url}yaml") == b'ssl: off\nmode: 0600\nname: "off"\n'
@@ -217,7 +217,7 @@ def test_put_over_an_unquoted_value_stays_unquoted(site, way, layer):
 def test_etcd_api_creates_any_override(site):
     with_documents(site)
     site.db.put("prod/", "")
-    site.rest("GET", "/v1/config?prefix=shop/&prefix=prod/&format=json")
+    site.define("shop", "shop/", "prod/")
     site.db.txn(then=[op.put("prod/debug", "off")])
     assert site.contents()["prod/debug"] == "off"
 

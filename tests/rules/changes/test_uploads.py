@@ -8,7 +8,7 @@ from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 NO_UPLOADS = {"cli": "apply deletes only with --prune, and shows its plan first"}
-SERVICES = {f"config/{name}/{key}": "1" for name in ("mail", "shop") for key in ("host", "port")}
+SERVICES = {f"groups/{name}/{key}": "1" for name in ("mail", "shop") for key in ("host", "port")}
 FORM = "application/x-www-form-urlencoded"
 
 
@@ -31,34 +31,34 @@ MOST_KEYS = Rule(
     outcomes=[
         Rejected(
             "parent",
-            ("config/", {"host": "2"}),
-            r"4 of the 4 under config/.*prune=true",
+            ("groups/", {"host": "2"}),
+            r"4 of the 4 under groups/.*prune=true",
             kind="deletes_most",
         ),
         Rejected(
-            "three of four", ("config/", {"shop": {"host": "1"}}), "3 of the 4", kind="deletes_most"
+            "three of four", ("groups/", {"shop": {"host": "1"}}), "3 of the 4", kind="deletes_most"
         ),
         Done(
             "half",
-            ("config/", {"shop": {"host": "1", "port": "1"}}),
-            {"config/mail/host": None, "config/mail/port": None},
+            ("groups/", {"shop": {"host": "1", "port": "1"}}),
+            {"groups/mail/host": None, "groups/mail/port": None},
         ),
         Done(
             "asked for",
-            ("config/", {"host": "2"}, True),
-            dict.fromkeys(SERVICES) | {"config/host": "2"},
+            ("groups/", {"host": "2"}, True),
+            dict.fromkeys(SERVICES) | {"groups/host": "2"},
         ),
-        Done("keeping", ("config/", {"host": "2"}, False), {"config/host": "2"}),
+        Done("keeping", ("groups/", {"host": "2"}, False), {"groups/host": "2"}),
         Done(
             "two properties",
-            ("config/shop", {"url": "2"}),
-            {"config/shop/host": None, "config/shop/port": None, "config/shop/url": "2"},
+            ("groups/shop", {"url": "2"}),
+            {"groups/shop/host": None, "groups/shop/port": None, "groups/shop/url": "2"},
         ),
         Done(
             "respelled",
-            ("config/", {key[7:].replace("/", "."): "1" for key in SERVICES}),
+            ("groups/", {key[7:].replace("/", "."): "1" for key in SERVICES}),
             dict.fromkeys(SERVICES)
-            | {"config/" + key[7:].replace("/", "."): "1" for key in SERVICES},
+            | {"groups/" + key[7:].replace("/", "."): "1" for key in SERVICES},
         ),
     ],
 )
@@ -115,13 +115,13 @@ def test_rule(row, site):
 def test_only_the_tag_of_a_read_allows_deleting_most_keys(site):
     for key, value in SERVICES.items():
         site.db.put(key, value)
-    target = "/v1/config?prefix=config/"
+    target = "/v1/config?prefix=groups/"
     for query, headers in (("&dry_run", {}), ("&force", {}), ("", {"If_Match": "*"})):
         with pytest.raises(RejectedError, match=r"409.*most properties"):
             site.rest("PUT", target + query, {"a": "1"}, **headers)
     tag = site.rest("PUT", f"{target}&dry_run&prune=false", {"a": "1"})["etag"]
     site.rest("PUT", target, {"a": "1"}, If_Match=tag)
-    assert site.contents() == {"config/a": "1"}
+    assert site.contents() == {"groups/a": "1"}
 
 
 def test_empty_prune_does_not_allow_deleting_most_keys(site):
@@ -171,9 +171,9 @@ def test_properties_that_become_variables_do_not_count(site):
 
 def test_properties_of_a_whole_file_count(site):
     document = {"host": "db1", "port": 80, "tls": True}
-    site.rest("PUT", "/v1/config?prefix=config/shop/&whole", document)
-    for target in ("config/", "config/shop/", "config/shop/&whole"):
+    site.rest("PUT", "/v1/config?prefix=groups/shop/&whole", document)
+    for target in ("groups/", "groups/shop/", "groups/shop/&whole"):
         with pytest.raises(RejectedError, match="3 of the 3"):
             site.rest("PUT", f"/v1/config?prefix={target}", {"name": "mail"})
-    site.rest("PUT", "/v1/config?prefix=config/shop/&whole", {"host": "db2", "port": 81})
-    site.rest("PUT", "/v1/config?prefix=config/shop/", document)
+    site.rest("PUT", "/v1/config?prefix=groups/shop/&whole", {"host": "db2", "port": 81})
+    site.rest("PUT", "/v1/config?prefix=groups/shop/", document)

@@ -1,4 +1,4 @@
-"""The checks of writes that need a member's memory: types, secrets, and the readers' documents.
+"""The checks of writes that need a member's own access: types, secrets, and the readers' documents.
 
 The engine makes one call for them (``changes/checks/readers.py``), and decides on the findings.
 ``handlers.py`` lists the checks in order. Each also says which writes of a single key it applies

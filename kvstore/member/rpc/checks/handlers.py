@@ -8,33 +8,38 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.hints import HINT_LENGTH_MAX
-from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 from kvstore.member.rpc.checks.gate import Gate
-from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.checks.layer_writes import LayerWrites
+from kvstore.member.rpc.checks.nested_keys import find_nested
+from kvstore.member.rpc.checks.overridden_secrets import find_overridden_secrets
 from kvstore.member.rpc.checks.put_check import PutCheck
-from kvstore.member.rpc.checks.reader_check import ReaderCheck
+from kvstore.member.rpc.checks.reader_check import ReaderChecks
 from kvstore.member.rpc.checks.respelled_secrets import find_respelled
 from kvstore.member.rpc.checks.secret_files import find_secret_files
 from kvstore.member.rpc.checks.secret_holders import find_holders
 from kvstore.member.rpc.checks.spanning_rules import SpanningCheck
-from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.checks.writes import MemberCheck, Writes
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.prefix_reads import range_of
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import Checker
-from kvstore.store.auth.authorize import Identity, read_coverage
+from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
 
-CHECK_SECONDS_MAX: Final = 60.0
+BUILD_SECONDS: Final = 4.0
+"""How long a check builds documents. Clients wait for ten seconds by default."""
+BUILD_SHARE: Final = 0.4
+BUILD_SECONDS_MAX: Final = 60.0
+"""If the caller gives a timeout, the check takes this share of it instead, up to this limit."""
 CHECKS_MAX: Final = 1024
 """The maximum number of calls in progress. Most are quick, and the others take turns."""
 
-TOO_BUSY: Final = "the member is too busy; see 'kvstore readers' and 'kvstore rollout status'"
+_TOO_BUSY: Final = "the member is too busy"
 
 
 class CheckHandlers:
@@ -42,7 +47,7 @@ class CheckHandlers:
 
     Attributes:
         gate: Decides which plain writes need the checks.
-        readers_under: Lists the readers of any key under a prefix. It does not authorize.
+        readers_under: Lists what the keys under a prefix are checked for. It does not authorize.
     """
 
     def __init__(
@@ -51,29 +56,34 @@ class CheckHandlers:
         documents: Documents,
         checker: Checker,
         tasks: Tasks,
-        layers: KnownLayers,
-        readers_under: Callable[[bytes], Awaitable[list[t.ConfigReader]]],
+        readers: CheckedReaders,
     ) -> None:
         self._access = access
         self._backend = backend = access.backend
-        self._documents = documents
         self._checker = checker
         self._tasks = tasks
-        self._turns = Turns()
         self._in_progress = 0
-        self.readers_under = readers_under
+        self.readers_under = readers.under
         self.types = types = TypeCheck(backend, checker, tasks)
         self._puts = PutCheck(backend, checker)
-        in_layers = LayerWrites(backend, layers)
-        self._checks = (
-            MemberCheck(types.run, types.applies_to_put, types.applies_to_deletion),
-            MemberCheck(self._puts.run),
-            MemberCheck(self._of_readers, in_layers.applies_to_put, in_layers.applies_to_deletion),
+        self._readers = ReaderChecks(access, documents)
+        in_layers = LayerWrites(backend, readers)
+        self._masking = (
+            MemberCheck(partial(find_overridden_secrets, backend, documents)),
             MemberCheck(partial(find_respelled, backend)),
             MemberCheck(partial(find_holders, backend, checker)),
+        )
+        """These run first, and have no deadline. Their failure fails the call."""
+        self._building = (
+            MemberCheck(types.run, types.applies_to_put, types.applies_to_deletion),
+            MemberCheck(self._readers.run, in_layers.applies_to_put, in_layers.applies_to_deletion),
+        )
+        """If these miss the deadline, the response is unfinished."""
+        self._quick = (
+            MemberCheck(partial(find_nested, access)),
             MemberCheck(partial(find_secret_files, backend)),
         )
-        self.gate = Gate(self._checks)
+        self.gate = Gate((*self._masking, *self._building, *self._quick))
 
     def check(
         self, request: t.CheckRequest, caller: CallContext, reply: Reply[t.CheckResponse]
@@ -81,7 +91,7 @@ class CheckHandlers:
         """Find what writes would do to documents, without applying them."""
 
         def admitted(identity: Identity) -> None:
-            self._tasks.start(self._check_in_time(request, caller, identity), reply)
+            self._tasks.start(self._check_if_room(request, caller, identity), reply)
 
         admit = partial(self._backend.admit, request, caller, reply, admitted)
         self._backend.read(caller, reply, admit)
@@ -94,8 +104,11 @@ class CheckHandlers:
         identity: Identity,
     ) -> list[str]:
         """Describe the readers that an authorized, proposed policy would break."""
-        check = self._reader_check(policy, caller, identity)
-        return [each.text for each in await check.run(readers, self._turns)]
+        readers = [each for each in readers if not each.is_layout]
+        writes = self._writes(t.CheckRequest(), readers, caller, identity, policy)
+        if not await _run_until(self._deadline(caller), [self._readers.run], writes):
+            return [f"cannot check whether this breaks a reader: {_TOO_BUSY}"]
+        return [each.text for each in writes.findings]
 
     async def view_violations(
         self,
@@ -141,19 +154,14 @@ class CheckHandlers:
         is_key = key.endswith(b"/") or self._backend.machine.store.get(key, revision) is not None
         return key if is_key else key + b"/"
 
-    async def _check_in_time(
+    async def _check_if_room(
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
     ) -> t.CheckResponse:
-        """Check for only as long as the caller waits."""
         if self._in_progress >= CHECKS_MAX:
             raise ErrorKind.TOO_MANY_REQUESTS.error()
-        seconds = CHECK_SECONDS_MAX if caller.timeout_seconds is None else caller.timeout_seconds
         self._in_progress += 1
         try:
-            async with asyncio.timeout(min(seconds, CHECK_SECONDS_MAX)):
-                return await self._check(request, caller, identity)
-        except TimeoutError:
-            raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
+            return await self._check(request, caller, identity)
         finally:
             self._in_progress -= 1
 
@@ -161,51 +169,102 @@ class CheckHandlers:
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
     ) -> t.CheckResponse:
         response = t.CheckResponse(self._backend.header())
-        readers = await self.readers_under(request.common_prefix)
+        written = [put.key for put in request.puts]
+        readers = await self.readers_under(request.common_prefix, written)
+        if not request.is_planned:
+            response.hints = await self._boolean_hints(request, readers, identity)
+            request = replace(request, hints=[*request.hints, *response.hints])
+        writes = self._writes(request, readers, caller, identity)
+        response.findings, response.retyped = writes.findings, writes.retyped
+        for check in self._masking:
+            writes.findings.extend(await check.run(writes))
+        if request.masking_only:
+            return response
+        deadline, building = self._deadline(caller), [each.run for each in self._building]
+        response.is_unfinished = not await _run_until(deadline, building, writes)
+        for check in self._quick:
+            writes.findings.extend(await check.run(writes))
+        # This check only warns, so it is no reason to fail a change.
+        if not (response.is_unfinished or await _run_until(deadline, [self._puts.run], writes)):
+            text = f"cannot check whether the stored files stay readable: {_TOO_BUSY}"
+            writes.findings.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
+        return response
+
+    def _deadline(self, caller: CallContext) -> float:
+        own = caller.timeout_seconds
+        seconds = BUILD_SECONDS if own is None else min(own * BUILD_SHARE, BUILD_SECONDS_MAX)
+        return self._backend.loop.time() + seconds
+
+    def _writes(
+        self,
+        request: t.CheckRequest,
+        readers: Sequence[t.ConfigReader],
+        caller: CallContext,
+        identity: Identity,
+        policy: t.Policy | None = None,
+    ) -> Writes:
+        auth = self._backend.machine.auth
+        readable, writable = read_coverage(auth, identity), write_coverage(auth, identity)
+        layers = ChangedLayers(self._access, self.view_violations, policy or request)
+        ranges = [(each.key, each.range_end) for each in request.deletes]
+        ranges += [range_of(policy.prefix)] if policy else [(it.key, b"") for it in request.puts]
+        may_write = not request.folders and all(writable.covers(*each) for each in ranges)
+        puts = request.puts if request.is_planned else self._changing(request, identity)
+        return Writes(
+            request,
+            caller,
+            identity,
+            puts,
+            layers.hints,
+            readers,
+            layers,
+            readable,
+            may_write,
+            [],
+            [],
+        )
+
+    def _changing(self, request: t.CheckRequest, identity: Identity) -> list[t.PutRequest]:
+        """Omit the puts that repeat a readable value, which has had its warnings."""
         may_read = read_coverage(self._backend.machine.auth, identity).covers_key
-        hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
+        hinted = {each.key for each in request.hints}
 
         def changes_nothing(put: t.PutRequest) -> bool:
             record = self._access.store.get(put.key) if may_read(put.key) else None
-            return record is not None and record.value == put.value and put.key not in hints
+            return record is not None and record.value == put.value and put.key not in hinted
 
-        puts = request.puts
-        if not request.is_planned:
-            # A stored value has had its warnings.
-            puts = [put for put in puts if not changes_nothing(put)]
-            untyped = [put for put in puts if put.value in BOOLEANS and put.key not in hints]
-            response.hints = self._boolean_hints(untyped, readers, may_read)
-            hints |= {each.key: each.hint for each in response.hints}
-            request = replace(request, hints=[*request.hints, *response.hints])
-        writes = Writes(request, caller, identity, puts, hints, readers, may_read, [])
-        for check in self._checks:
-            writes.findings.extend(await check.run(writes))
-        response.findings = writes.findings
-        return response
+        return [put for put in request.puts if not changes_nothing(put)]
 
-    def _boolean_hints(
-        self,
-        puts: Sequence[t.PutRequest],
-        readers: Sequence[t.ConfigReader],
-        may_read: Callable[[bytes], bool],
+    async def _boolean_hints(
+        self, request: t.CheckRequest, readers: Sequence[t.ConfigReader], identity: Identity
     ) -> list[t.KeyHint]:
         """Return the hints for new Booleans. An override keeps the type of the value below it."""
-        return [
-            t.KeyHint(put.key, hint)
-            for put in puts[:CHECKED_PUTS_MAX]
-            if (hint := self.types.boolean_hint(put.key, may_read))
-            and not self._puts.inherits_type(put.key, readers, may_read)
-        ]
+        hinted, hints = {each.key for each in request.hints}, []
+        puts = self._changing(request, identity)
+        untyped = [put.key for put in puts if put.value in BOOLEANS and put.key not in hinted]
+        for position, key in enumerate(untyped):
+            if position:
+                await asyncio.sleep(0)
+            if (hint := self.types.boolean_hint(key)) and not self._puts.inherits_type(
+                key, readers
+            ):
+                hints.append(t.KeyHint(key, hint))
+        return hints
 
-    async def _of_readers(self, writes: Writes) -> list[t.Notice]:
-        if not writes.readers:
-            return []
-        check = self._reader_check(writes.request, writes.caller, writes.identity)
-        return await check.run(writes.readers, self._turns)
 
-    def _reader_check(
-        self, change: t.CheckRequest | t.Policy, caller: CallContext, identity: Identity
-    ) -> ReaderCheck:
-        return ReaderCheck(
-            self._access, self._documents, self.view_violations, change, caller, identity
-        )
+async def _run_until(
+    deadline: float, checks: Sequence[Callable[[Writes], Awaitable[list[t.Notice]]]], writes: Writes
+) -> bool:
+    """Add the findings of some checks, and return False if the member lacks the time for them."""
+    try:
+        async with asyncio.timeout_at(deadline):
+            for check in checks:
+                writes.findings.extend(await check(writes))
+    except TimeoutError:
+        return False
+    except KvError as error:
+        is_late = error.code is Code.DEADLINE_EXCEEDED or ErrorKind.COMPACTED.matches(error)
+        if is_late or ErrorKind.TOO_MANY_REQUESTS.matches(error):
+            return False
+        raise
+    return True

@@ -1,55 +1,59 @@
-"""Recognizes the writes of one key that may harm the readers of a layer."""
+"""Recognizes the plain writes that may harm the readers of a layer. This is a hot path."""
 
 from collections.abc import Collection
 
-from kvstore import types as t
-from kvstore.changes.checks.empty_layers import MARKERS_MAX
-from kvstore.documents.type_markers import is_marker
+from kvstore.changes.layout import TOP_FOLDERS
+from kvstore.documents.placeholders import is_placeholder
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.known_layers import KnownLayers
-from kvstore.member.rpc.checks.same_type import may_lose_type
-from kvstore.member.rpc.checks.stored_files import PARTS_MAX
-from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.member.rpc.checks.nested_keys import is_nested
+from kvstore.member.rpc.checks.same_type import is_plain_update, may_lose_type
+from kvstore.member.rpc.readers.checked import CheckedReaders
+from kvstore.member.rpc.readers.layout import stored_layouts
 
 
 class LayerWrites:
-    """The writes that ``ReaderCheck`` applies to, beside those of typed keys."""
+    """The writes that the checks of layers apply to, beside those of typed keys.
 
-    def __init__(self, backend: Backend, layers: KnownLayers) -> None:
+    ===========================  ==========================  ===============================
+    In a layer                   of a service or instance    that is known only by its name
+    ===========================  ==========================  ===============================
+    a new key                    always                      an override, or a nested key
+    a new value                  unless it is plain text     if an override may lose its
+                                 that keeps its type         type, or was a placeholder
+    a deletion                   always                      in a later layer
+    ===========================  ==========================  ===============================
+    """
+
+    def __init__(self, backend: Backend, readers: CheckedReaders) -> None:
         self._applier = backend.applier
-        self._layers = layers
+        self._readers = readers
 
     def applies_to_put(self, key: bytes, value: bytes) -> bool:
-        """Accept a new override, one that may lose its type, and a key above or below another."""
-        read, overriding = self._layers.read, self._layers.overriding
-        if not read.lengths:
+        """Return whether a put needs the checks."""
+        is_read = self._readers.may_be_read(key)
+        if not (is_read or key.startswith(TOP_FOLDERS)):
             return False
-        if (record := self._applier.machine.store.get(key)) is not None:
-            is_override = bool(overriding.lengths and overriding.around(key))
-            return is_override and may_lose_type(record.value, value)
-        if not (layers := read.around(key)):
-            return False
-        return bool(overriding.around(key)) or self._is_nested(key, layers[0])
-
-    def _is_nested(self, key: bytes, layer: bytes) -> bool:
-        """Return whether a layer has a key above or below another, as ``a`` is above ``a/b``."""
-        store, end = self._applier.machine.store, len(layer)
-        for _ in range(PARTS_MAX):
-            if (end := key.find(b"/", end + 1)) < 0:
-                break
-            if store.get(key[:end]) is not None:
-                return True
-        return store.count_keys(key + b"/", prefix_end(key + b"/")) > 0
+        store = self._applier.machine.store
+        if (record := store.get(key)) is None:
+            return is_read or self._is_override(key) or self._is_nested(key)
+        if is_read:
+            return not is_plain_update(key, record.value, value)
+        is_risky = may_lose_type(record.value, value) or is_placeholder(record.value)
+        return is_risky and self._is_override(key)
 
     def applies_to_deletion(self, deleted: Collection[bytes]) -> bool:
-        """Accept a deletion that may remove the last property of a known layer."""
+        """Return whether deleting some keys needs the checks."""
         store = self._applier.machine.store
-        for layer in {each for key in deleted for each in self._layers.read.around(key)}:
-            end = prefix_end(layer)
-            if layer and 0 < store.count_keys(layer, end) <= len(deleted) + MARKERS_MAX:
-                stored = store.range_now(t.RangeRequest(layer, end, keys_only=True))
-                if stored is None or all(
-                    it.key in deleted or is_marker(it.key) for it in stored.kvs
-                ):
-                    return True
-        return False
+        return any(
+            (self._readers.may_be_read(key) or self._is_override(key))
+            and store.get(key) is not None
+            for key in deleted
+        )
+
+    def _is_override(self, key: bytes) -> bool:
+        lists = stored_layouts(self._applier.machine.store, key)
+        return any(not key.startswith(layers[0]) for layers in lists)
+
+    def _is_nested(self, key: bytes) -> bool:
+        store = self._applier.machine.store
+        return any(is_nested(store, layers[0], key) for layers in stored_layouts(store, key))

@@ -1,23 +1,21 @@
-"""Finds the written values that a reader overrides, and those that override a secret or a type."""
+"""Finds what some writes do to the values that override others, in one list of layers."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
-from kvstore.documents.layers import INHERITED_KINDS, KIND_DESCRIPTIONS
+from kvstore.documents.layers import INHERITED_KINDS, is_unquoted, type_warning
 from kvstore.documents.merging import Setting
 from kvstore.documents.placeholders import is_parsed_placeholder
-from kvstore.documents.properties import Path
-from kvstore.documents.values import without_newline
+from kvstore.documents.properties import Path, dotted_prefixes
+from kvstore.documents.values import Unquoted, unquoted_kind, without_newline
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.visibility import Visibility
 from kvstore.schemas.checker import key_text
 from kvstore.schemas.time_limit import TimeLimit
-from kvstore.util.quoting import some_of
 
 
 class Overridden(NamedTuple):
@@ -27,6 +25,13 @@ class Overridden(NamedTuple):
     overriding_key: bytes
 
 
+class Misfit(NamedTuple):
+    """The key that a written one overrides, and the type that the written value lacks."""
+
+    overridden_key: bytes
+    kind: str
+
+
 type Overrides = dict[tuple[bytes, Path], Overridden]
 """By written key and property. A key that holds a file has several properties."""
 type Unmasked = dict[tuple[bytes, Path], bytes]
@@ -34,50 +39,49 @@ type Unmasked = dict[tuple[bytes, Path], bytes]
 
 
 class OverrideCheck:
-    """Checks some written keys, using only the layers that their writer may read."""
+    """Compares some written keys with the other layers. It does not authorize."""
 
-    def __init__(
-        self, documents: Documents, visibility: Visibility, client: str, written: Collection[bytes]
-    ) -> None:
+    def __init__(self, documents: Documents, client: str, written: Collection[bytes]) -> None:
         self._documents = documents
-        self._visibility = visibility
         self._client = client
         self._written = written
 
     async def find(self, layers: Sequence[t.ConfigLayer], format_name: str) -> Overrides:
         """Return the written keys' overridden values, unless the override is written too."""
-        visible = self._visible(layers)
-        shared = tuple(layer.prefix for layer in visible[:-1])
+        filled = [layer for layer in layers if layer.items]
+        shared = tuple(layer.prefix for layer in filled[:-1])
         if not any(key.startswith(shared) for key in self._written):
             return {}
-        return await self._search(visible, format_name, self._select)
+        return await self._search(layers, format_name, self._select)
 
     async def find_unmasked(self, layers: Sequence[t.ConfigLayer], format_name: str) -> Unmasked:
         """Return the secrets that written keys override with a real value that is not secret."""
-        visible = self._visible(layers)
-        if not self._may_override(visible):
+        if not self._may_override(layers):
             return {}
         unmasked: Unmasked = {}
         # A reader without a format may be ``run``, which merges variables.
         for each in (format_name,) if format_name else ("json", "env"):
-            unmasked |= await self._search(visible, each, partial(self._select_unmasked, visible))
+            unmasked |= await self._search(layers, each, partial(self._select_unmasked, layers))
         return unmasked
 
-    async def find_mistyped(
-        self, layers: Sequence[t.ConfigLayer], format_name: str
-    ) -> dict[bytes, str]:
-        """Describe each written key without a type that turns an earlier value into a string."""
-        visible = self._visible(layers)
-        if not self._may_override(visible):
+    async def find_mistyped(self, layers: Sequence[t.ConfigLayer]) -> dict[bytes, Misfit]:
+        """Return the written keys without a type that turn an earlier value into a string."""
+        if not self._may_override(layers):
             return {}
-        return await self._search(visible, format_name, partial(self._select_mistyped, visible))
+        return await self._search(layers, "json", partial(self._select_mistyped, layers))
+
+    async def find_untyped(
+        self, before: Sequence[t.ConfigLayer], after: Sequence[t.ConfigLayer]
+    ) -> dict[bytes, str]:
+        """Return the hints that keep each override's type, once the value below it is gone."""
+        if sum(bool(layer.items) for layer in before) < 2:
+            return {}
+        old = await self._search(before, "json", lambda settings, _: settings)
+        return await self._search(after, "json", partial(self._select_untyped, after, old))
 
     def _may_override(self, layers: Sequence[t.ConfigLayer]) -> bool:
-        later = tuple(layer.prefix for layer in layers[1:])
+        later = tuple(layer.prefix for layer in layers if layer.items)[1:]
         return any(key.startswith(later) for key in self._written)
-
-    def _visible(self, layers: Sequence[t.ConfigLayer]) -> list[t.ConfigLayer]:
-        return [layer for layer in layers if self._visibility.may_read([layer.prefix])]
 
     async def _search[T](
         self,
@@ -100,12 +104,6 @@ class OverrideCheck:
             )
         return await documents.compute(partial(select, settings), format_name, self._client)
 
-    def is_partial(self, layers: Sequence[bytes], keys: Collection[bytes]) -> bool:
-        """Return whether a layer that could override one of some keys is hidden."""
-        may_read = self._visibility.may_read
-        shared = tuple(it for at, it in enumerate(layers[:-1]) if not may_read(layers[at:]))
-        return bool(shared) and any(key.startswith(shared) for key in keys)
-
     def _select(self, settings: Sequence[Setting], limit: TimeLimit) -> Overrides:
         overrides: Overrides = {}
         for setting in settings:
@@ -121,14 +119,13 @@ class OverrideCheck:
 
     def _select_mistyped(
         self, layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
-    ) -> dict[bytes, str]:
+    ) -> dict[bytes, Misfit]:
         untyped = {
             key: without_newline(item.value.decode(errors="replace"))
-            for each in layers
-            for item in each.items
-            if (key := each.prefix + item.key) in self._written and not Hint.decode(item.hint).kind
+            for key, item in _untyped_items(layers)
+            if key in self._written
         }
-        mistyped: dict[bytes, str] = {}
+        mistyped: dict[bytes, Misfit] = {}
         for setting in settings:
             limit.tick()
             if not setting.overrides or (key := setting.keys[0]) not in untyped:
@@ -136,12 +133,35 @@ class OverrideCheck:
             earlier = setting.overrides[0]
             # A file's property differs from its key's text, and may have any type.
             if setting.value == untyped[key] and (kind := INHERITED_KINDS.get(type(earlier.value))):
-                mistyped[key] = (
-                    f"{key_text(key)}: the value is not {KIND_DESCRIPTIONS[kind]}, unlike "
-                    f"{key_text(earlier.keys[0])}, which it overrides, so documents have it as a "
-                    "string; correct it, or apply a file with the new type"
-                )
+                mistyped[key] = Misfit(earlier.keys[0], kind)
         return mistyped
+
+    def _select_untyped(
+        self,
+        layers: Sequence[t.ConfigLayer],
+        before: Sequence[Setting],
+        after: Sequence[Setting],
+        limit: TimeLimit,
+    ) -> dict[bytes, str]:
+        items = {key: item for key, item in _untyped_items(layers) if key not in self._written}
+        new = {each.keys[0]: each for each in _all_values(after, limit)}
+        remaining = {(each.keys[0], each.name) for each in _all_values(after, limit)}
+        # A value that is still there was retyped on purpose, and its overrides follow it.
+        typed = (each for each in _all_values(before, limit) if each.keys[0] not in items)
+        removed = (each for each in typed if (each.keys[0], each.name) not in remaining)
+        gone = {*dotted_prefixes(each.name.encode(errors="replace")) for each in removed}
+        hints: dict[bytes, str] = {}
+        for old in _all_values(before, limit):
+            key = old.keys[0]
+            if key not in items or key not in new or type(new[key].value) is not str:
+                continue
+            if new[key].name.encode(errors="replace") not in gone:
+                continue
+            kind = _kind_of(old.value) if old.name == new[key].name else "json"
+            value = items[key].value
+            if kind and (is_unquoted(kind, value) or not type_warning(kind, value, limit.tick)):
+                hints[key] = Hint.decode(items[key].hint)._replace(kind=kind).encode()
+        return hints
 
     def _select_unmasked(
         self, layers: Sequence[t.ConfigLayer], settings: Sequence[Setting], limit: TimeLimit
@@ -159,6 +179,26 @@ class OverrideCheck:
         return unmasked
 
 
+def _untyped_items(layers: Sequence[t.ConfigLayer]) -> Iterator[tuple[bytes, t.ConfigItem]]:
+    for layer in layers:
+        for item in layer.items:
+            if not Hint.decode(item.hint).kind:
+                yield layer.prefix + item.key, item
+
+
+def _all_values(settings: Sequence[Setting], limit: TimeLimit) -> Iterator[Setting]:
+    """Yield each setting, and those that it overrides."""
+    for setting in settings:
+        limit.tick()
+        yield from (setting, *setting.overrides)
+
+
+def _kind_of(value: object) -> str:
+    if isinstance(value, Unquoted):
+        return unquoted_kind(value)
+    return INHERITED_KINDS.get(type(value), "")
+
+
 def _files_of(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Setting]:
     """Return one setting for each file, which replaces that file of the earlier layers."""
     files: dict[bytes, Setting] = {}
@@ -168,12 +208,3 @@ def _files_of(layers: Sequence[t.ConfigLayer], limit: TimeLimit) -> list[Setting
             file = Setting((key_text(item.key),), item.value, (layer.prefix + item.key,))
             files[item.key] = file.overriding([files[item.key]]) if item.key in files else file
     return list(files.values())
-
-
-def describe_overrides(before: Overrides, after: Overrides) -> str:
-    """Name the keys that override a changed value, or return an empty string."""
-    changed = (it for name, it in after.items() if before.get(name, it).value != it.value)
-    keys = list(dict.fromkeys(key_text(each.overriding_key) for each in changed))
-    if not keys:
-        return ""
-    return f"a changed value has no effect there, because it is overridden by {some_of(keys)}"

@@ -5,7 +5,7 @@ For a put, the check builds a small document from its key and the keys that can 
 ``doctor`` asks about folders instead, whose whole documents are built.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -26,8 +26,6 @@ lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
 lazy from kvstore.documents.readability import breakages
 lazy from kvstore.schemas.document import document_shape
 
-_READERS_MAX: Final = 64
-"""How many of the most recent readers are searched for the key that a put overrides."""
 _SAMPLED_KEYS_MAX: Final = 256
 """How many of a file's keys are read to learn whether it has types."""
 _REQUIRED_FORMATS: Final = ("properties",)
@@ -61,7 +59,7 @@ class PutCheck:
     async def run(self, writes: Writes) -> list[t.Notice]:
         """Check the first ``CHECKED_PUTS_MAX`` plain puts and folders.
 
-        A folder is also checked in the formats of its readers. ``ReaderCheck`` does that for a put.
+        A folder is also checked in the formats of its readers. Those of a put are built anyway.
         """
         puts = (
             [] if writes.request.is_planned else [it for it in writes.puts if not it.ignore_value]
@@ -77,9 +75,7 @@ class PutCheck:
         for put in puts[:CHECKED_PUTS_MAX]:
             if put.key.startswith(t.SYSTEM_PREFIX) or self._is_harmless(files, put, hints):
                 continue
-            is_typed = not apparent_type(put.value) or self.inherits_type(
-                put.key, readers, may_read
-            )
+            is_typed = not apparent_type(put.value) or self.inherits_type(put.key, readers)
             if put.ignore_value:
                 comparison = self._of_folder(files, put)
             else:
@@ -106,19 +102,17 @@ class PutCheck:
             warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
 
-    def inherits_type(
-        self, key: bytes, readers: Sequence[t.ConfigReader], may_read: Callable[[bytes], bool]
-    ) -> bool:
-        """Check whether a key has a type, or overrides a typed key for a known reader."""
+    def inherits_type(self, key: bytes, readers: Sequence[t.ConfigReader]) -> bool:
+        """Check whether a key has a type, or overrides a typed key for some reader."""
         overridden = {
             earlier + key.removeprefix(layer)
-            for layers in {tuple(each.prefixes) for each in readers[:_READERS_MAX]}
+            for layers in {tuple(each.prefixes) for each in readers}
             for position, layer in enumerate(layers)
             if key.startswith(layer)
             for earlier in layers[:position]
         }
         store = self._applier.machine.store
-        kinds = (current_type(store, each) for each in filter(may_read, {key, *overridden}))
+        kinds = (current_type(store, each) for each in {key, *overridden})
         return any(kind not in ("", "null") for kind in kinds)
 
     def _is_harmless(

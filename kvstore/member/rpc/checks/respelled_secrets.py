@@ -1,7 +1,7 @@
 """Finds the keys that spell a secret differently, and that its policy therefore does not cover.
 
 Two keys are spellings of each other if they have the same ``loose_name`` in one document. That is
-the document that is being written, the merged layers of a known reader, or the folder that
+the document that is being written, the merged layers of a reader, or the folder that
 directly holds one of the keys. So ``config/shop/db.pin`` spells ``config/shop/db/pin``, but
 ``config/shop-db/pin`` is another service's key. A layer may have a public default for the secret of
 a later one.
@@ -11,7 +11,6 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
-from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.unmasked import masking_advice, unmasked_findings
@@ -22,13 +21,9 @@ from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.writes import Writes
 from kvstore.member.rpc.prefix_reads import chunks, range_of
+from kvstore.member.rpc.visibility import HIDDEN_LAYER
 from kvstore.schemas.checker import key_text
 from kvstore.util.prefixes import common_prefix
-
-KEYS_MAX: Final = 10_000
-"""How many of the keys under one prefix are compared."""
-READERS_MAX: Final = 64
-"""How many combinations of layers are compared, the most recently read first."""
 
 
 class _Spellings:
@@ -42,7 +37,7 @@ class _Spellings:
         merged = dict.fromkeys(tuple(it.prefixes) for it in readers if it.format != t.FILES_FORMAT)
         self.pairs = {
             (earlier, later)
-            for layers in (*list(merged)[:READERS_MAX], (document,))
+            for layers in (*merged, (document,))
             for position, earlier in enumerate(layers)
             for later in layers[position:]
             if earlier
@@ -62,19 +57,15 @@ class _Spellings:
 async def find_respelled(backend: Backend, writes: Writes) -> list[t.Notice]:
     """Find the new keys that spell a secret differently, unless they override it too."""
     known = {each.key for each in writes.findings if each.kind == t.NoticeKind.UNMASKS_SECRET}
-    puts, document = [put for put in writes.puts if put.key not in known], writes.request.document
-    respelled = await _respelled(backend, puts, writes.readers, document, writes.may_read)
-    return unmasked_findings(respelled, "is another spelling of")
+    respelled = await _respelled(backend, [it for it in writes.puts if it.key not in known], writes)
+    shown = {key: writes.shown(secret) for key, secret in respelled.items()}
+    return unmasked_findings(shown, "is another spelling of")
 
 
 async def _respelled(
-    backend: Backend,
-    puts: Sequence[t.PutRequest],
-    readers: Sequence[t.ConfigReader],
-    document: bytes,
-    may_read: Callable[[bytes], bool],
+    backend: Backend, puts: Sequence[t.PutRequest], writes: Writes
 ) -> dict[bytes, bytes]:
-    """Return the secret that each new key spells differently, if the caller may read it."""
+    """Return the secret that each new key spells differently."""
     store = backend.machine.store
     if not (puts and store.policies):
         return {}
@@ -84,13 +75,13 @@ async def _respelled(
         return [max(each.prefix, prefix, key=len) for each in nearby if each.secret]
 
     def is_new_and_shown(put: t.PutRequest) -> bool:
-        record = store.get(put.key) if may_read(put.key) else None
+        record = store.get(put.key)
         if record is not None and not is_placeholder(record.value):
             return False
         is_secret = t.is_secret_value(store.policies, put.key, put.value)
         return not (is_secret or is_placeholder(put.value))
 
-    spellings = _Spellings(readers, document)
+    spellings = _Spellings(writes.readers, writes.request.document)
     initial = common_prefix([put.key for put in puts])[:1]
     below = {each: secret_prefixes(each) for each in {earlier for earlier, _ in spellings.pairs}}
     nearby = map(secret_prefixes, {initial.lower(), initial.upper()})
@@ -106,7 +97,8 @@ async def _respelled(
         if position < len(names) and names[position].startswith(start):
             async for secret in _secrets(backend, prefix):
                 for key in keys.get(loose_name(secret), ()):
-                    if may_read(secret) and spellings.is_spelling(key, secret):
+                    may_learn = writes.may_write or writes.may_read(secret)
+                    if may_learn and spellings.is_spelling(key, secret):
                         respelled[key] = secret
     return respelled
 
@@ -142,14 +134,14 @@ async def check_stored_spellings(
             if (
                 loose_name(each.key).endswith(ending)
                 and not each.key.startswith(secret)
-                and may_read(each.key)
                 and spellings.is_spelling(each.key, secret)
                 and not is_placeholder(each.value)
                 and not t.is_secret_value(store.policies, each.key, each.value)
             ):
+                key = each.key if may_read(each.key) else HIDDEN_LAYER
                 raise ErrorKind.INVALID_POLICY.detailed(
-                    f"{key_text(each.key)} sets the same property as {key_text(secret)}, and would "
-                    f"stay unmasked; {masking_advice(each.key)}. If its value is no secret, pass "
+                    f"{key_text(key)} sets the same property as {key_text(secret)}, and would "
+                    f"stay unmasked; {masking_advice(key)}. If its value is no secret, pass "
                     "--force"
                 )
 
@@ -168,10 +160,7 @@ async def _secrets(backend: Backend, prefix: bytes) -> AsyncIterator[bytes]:
 
 
 async def _records(backend: Backend, prefix: bytes) -> AsyncIterator[t.KeyValue]:
-    count = 0
     async with aclosing(chunks(backend, prefix)) as pages:
         async for records in pages:
             for record in records:
                 yield record
-            if (count := count + len(records)) >= KEYS_MAX:
-                return

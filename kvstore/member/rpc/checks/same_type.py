@@ -13,6 +13,7 @@ from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.documents.layers import EXTENSIONS, is_unquoted, type_warning
 from kvstore.documents.lookalikes import apparent_type
+from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.properties import PROPERTY_OF
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.stored_files import StoredFiles
@@ -25,7 +26,7 @@ _is_plain: Final = re.compile(rb"[^\x00-\x1f\x7f-\xff'\\]{1,256}").fullmatch
 """Matches short ASCII text that a variable can hold in single quotes."""
 _is_word: Final = re.compile(rb"\w[^ \[{]*(?<!:)").fullmatch
 """Matches text that cannot be read as a list or an object, whatever type its key inherits."""
-_may_be_container: Final = re.compile(rb"\A\s*[\[{]|[-:](?:\s|\Z)").search
+may_be_container: Final = re.compile(rb"\A\s*[\[{]|[-:](?:\s|\Z)").search
 """Matches text that may be a list or an object, in JSON or YAML."""
 
 
@@ -36,7 +37,7 @@ def keeps_type(store: Store, key: bytes, value: bytes, hint: str | None) -> bool
         return False
     if not kind:
         is_text = _is_word(record.value) and _is_word(value) and not apparent_type(value)
-        if not is_text or key.decode(errors="replace").lower().endswith(EXTENSIONS):
+        if not is_text or _has_extension(key):
             return False
     return hint in (None, current_hint(store, key)) and all(
         _is_plain(each) and _fits(kind, each) for each in (record.value, value)
@@ -47,9 +48,21 @@ def may_lose_type(stored: bytes, value: bytes) -> bool:
     """Check whether an override's stored value may fit an inherited type that a new one lacks."""
     if stored == value:
         return False
-    if _may_be_container(stored):
+    if may_be_container(stored):
         return True
     return any(_fits(kind, stored) and not _fits(kind, value) for kind in ("boolean", "number"))
+
+
+def is_plain_update(key: bytes, stored: bytes, value: bytes) -> bool:
+    """Check whether a put replaces plain text that every format can hold, and keeps its type."""
+    is_plain = all(_is_plain(each.removesuffix(b"\n")) for each in (stored, value))
+    if not is_plain or is_placeholder(stored):
+        return False
+    return not (may_lose_type(stored, value) or _has_extension(key))
+
+
+def _has_extension(key: bytes) -> bool:
+    return key.decode(errors="replace").lower().endswith(EXTENSIONS)
 
 
 def _fits(kind: str, value: bytes) -> bool:

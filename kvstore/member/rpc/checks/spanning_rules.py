@@ -1,7 +1,7 @@
 """Checks of the schema rules that span keys, on the merged layers that instances read."""
 
 import asyncio
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -20,9 +20,6 @@ from kvstore.store.mvcc.policy_changes import ChangedKeys
 PREFIX_KEYS_MAX: Final = 50_000
 PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024
 """The largest prefix whose rules that span keys can be checked, since it is parsed as a whole."""
-
-SUPPLIERS_MAX: Final = 64
-"""How many readers' lists of layers are searched for a missing property."""
 
 _CHUNK_KEYS: Final = 256
 
@@ -118,8 +115,8 @@ class SpanningCheck:
         proposed: t.Policy | None = None,
     ) -> list[t.Violation]:
         """Omit the missing properties that a reader gets from another of its layers."""
-        lists = dict.fromkeys(tuple(each.prefixes) for each in readers if len(each.prefixes) > 1)
-        for layers in list(lists)[:SUPPLIERS_MAX]:
+        lists = (tuple(each.prefixes) for each in readers if not each.is_layout)
+        for layers in dict.fromkeys(each for each in lists if len(each) > 1):
             missing = [
                 it for it in violations if it.rule == "required" and it.key.startswith(layers)
             ]
@@ -128,10 +125,12 @@ class SpanningCheck:
                 violations = [each for each in violations if each not in missing or each in merged]
         return violations
 
-    async def of_writes(self) -> WriteViolations:
+    async def of_writes(
+        self, readers: Callable[[], Awaitable[list[t.ConfigReader]]]
+    ) -> WriteViolations:
         """Return the violations under the written keys' policies, and new ones in other layers.
 
-        The readers of ``/v1/config`` play no part, because members forget them when they restart.
+        ``readers`` lists the readers of the written keys, whose other layers may supply a property.
         """
         if not any(policy.schema for policy in self._backend.machine.policies):
             return WriteViolations([], [])
@@ -155,7 +154,8 @@ class SpanningCheck:
             rejecting.extend(each for each in after if each not in tolerated)
 
         for policy in own:
-            if after := await self.of_unread_keys(policy, lists):
+            alone = await self.of_unread_keys(policy, lists)
+            if alone and (after := await self.unsupplied(alone, await readers())):
                 await add(policy, after, await before.of_unread_keys(policy, lists))
         written = {each for each in set().union(*lists) if self._is_written(each)}
         for layers in lists:

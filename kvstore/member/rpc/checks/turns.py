@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -21,13 +21,7 @@ class Turns:
         self._running = asyncio.Semaphore(RUNNING_MAX)
 
     @asynccontextmanager
-    async def turn(self, layers: tuple[bytes, ...], deadline: float) -> AsyncIterator[bool]:
-        """Wait for a turn until a deadline of the event loop, and yield whether it came."""
-        async with AsyncExitStack() as stack:
-            has_turn = False
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(deadline):
-                    await stack.enter_async_context(self._locks.setdefault(layers, asyncio.Lock()))
-                    await stack.enter_async_context(self._running)
-                    has_turn = asyncio.get_running_loop().time() <= deadline
-            yield has_turn
+    async def turn(self, layers: tuple[bytes, ...]) -> AsyncIterator[None]:
+        """Wait for a turn."""
+        async with self._locks.setdefault(layers, asyncio.Lock()), self._running:
+            yield

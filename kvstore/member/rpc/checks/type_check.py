@@ -3,7 +3,7 @@
 A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final, NamedTuple
@@ -13,7 +13,7 @@ from kvstore.documents.hints import Hint
 from kvstore.documents.layers import is_unquoted, type_warning
 from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
-from kvstore.errors import KvError
+from kvstore.errors import Code, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.stored_files import StoredFiles
 from kvstore.member.rpc.checks.writes import Writes, findings_of
@@ -69,14 +69,18 @@ class TypeCheck:
             return True
         if key in store.hints and (current_hint(store, key) or current_type(store, key)):
             return True
-        return value in BOOLEANS and bool(self.boolean_hint(key, lambda _: True))
+        return value in BOOLEANS and bool(self.boolean_hint(key))
 
     def applies_to_deletion(self, keys: Collection[bytes]) -> bool:
         """Accept the keys whose puts it checks."""
         return any(self.applies_to_put(key, b"") for key in keys)
 
     async def run(self, writes: Writes) -> list[t.Notice]:
-        """Find the plain puts that do not fit. The planner has checked the types of a plan."""
+        """Find the plain puts that do not fit. The planner has checked the types of a plan.
+
+        Raises:
+            KvError: The member is overloaded, or parsing takes too long.
+        """
         request = writes.request
         if request.is_planned or not (suspects := self._suspects(request.puts, writes.hints)):
             return []
@@ -85,13 +89,13 @@ class TypeCheck:
             misfits.warnings
         )
 
-    def boolean_hint(self, key: bytes, may_read: Callable[[bytes], bool]) -> str:
+    def boolean_hint(self, key: bytes) -> str:
         """Return the hint for a Boolean in a key that is null, or is new in a typed file."""
         store = self._applier.machine.store
         if store.get(key) is not None:
             hint = Hint.decode(current_hint(store, key))
             return hint._replace(kind="boolean").encode() if hint.kind == "null" else ""
-        files = StoredFiles(store, may_read)
+        files = StoredFiles(store, lambda _: True)
         if not (prefix := files.prefix_of(key)):
             return ""
         for each in files.under(prefix, _SAMPLED_KEYS_MAX).values():
@@ -145,7 +149,8 @@ class TypeCheck:
         try:
             return await self._checker.run(client, partial(self._misfits, suspects), PREFIX_SECONDS)
         except TimeLimitExceeded:
-            return Misfits([], [], [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")])
+            problem = f"parsing took more than {PREFIX_SECONDS:g} s"
+            raise KvError(Code.DEADLINE_EXCEEDED, problem) from None
 
     def _misfits(self, suspects: list[_Suspect], limit: TimeLimit) -> Misfits:
         result = Misfits([], [], [])

@@ -1,23 +1,32 @@
 """What a member's check is, and what it is given."""
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.visibility import HIDDEN_LAYER, Visibility
 from kvstore.store.auth.identity import Identity
+from kvstore.store.auth.ranges import Coverage
 from kvstore.util.quoting import escape_text
+lazy from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 
 
 class Writes(NamedTuple):
     """An authorized request to check some writes.
 
+    A check reads with the member's access, so its verdict is the same for every writer. Its text
+    hides what the caller may not read. It never reveals whether a written value equals such a one.
+
     Attributes:
-        puts: The request's puts, without the plain ones that repeat a stored value.
+        puts: The request's puts, without the plain ones that repeat a readable value.
         hints: The hint that each put sets.
-        readers: The readers of the written keys.
-        may_read: Returns whether the caller may read a key.
+        readers: What the written keys are checked for (``readers/checked.py``).
+        layers: Their layers before and after the writes.
+        readable: The keys that the caller may read.
+        may_write: Whether the caller may make all the writes, and not only ask about them.
         findings: Those of the earlier checks.
+        retyped: The overrides whose types the same revision must record, so that they keep them.
     """
 
     request: t.CheckRequest
@@ -26,8 +35,23 @@ class Writes(NamedTuple):
     puts: Sequence[t.PutRequest]
     hints: dict[bytes, str]
     readers: Sequence[t.ConfigReader]
-    may_read: Callable[[bytes], bool]
+    layers: ChangedLayers
+    readable: Coverage
+    may_write: bool
     findings: list[t.Notice]
+    retyped: list[t.KeyHint]
+
+    def may_read(self, key: bytes) -> bool:
+        """Return whether the caller may read a key."""
+        return self.readable.covers_key(key)
+
+    def shown(self, key: bytes) -> bytes:
+        """Hide a key's name, unless the caller may read it or has named it."""
+        return key if self.may_read(key) or key in self.layers.puts else HIDDEN_LAYER
+
+    def may_learn(self, layers: Iterable[bytes]) -> bool:
+        """Return whether the caller may get a finding, which reveals something about its layers."""
+        return self.may_write or Visibility(self.readable).may_read(layers)
 
 
 class MemberCheck(NamedTuple):

@@ -22,8 +22,9 @@ from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.host import MemberHost, MemberParts
 from kvstore.member.rpc.documents.worker import drive
 from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.schemas.workers import Workers
 from kvstore.store.auth.identity import Identity
@@ -49,9 +50,15 @@ class DocumentEditor:
     """
 
     def __init__(
-        self, access: SystemAccess, merged: Documents, workers: Workers, reports: ReportIndex
+        self,
+        access: SystemAccess,
+        merged: Documents,
+        workers: Workers,
+        reports: ReportIndex,
+        readers: CheckedReaders,
     ) -> None:
-        self._parts = MemberParts(access, merged, reports, InstanceReaders(access, reports))
+        instances = InstanceReaders(access, reports)
+        self._parts = MemberParts(access, merged, reports, instances, readers)
         self._access = access
         self._workers = workers
         self._pending = RequestPool(PENDING_MAX, "document requests")

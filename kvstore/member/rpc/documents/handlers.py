@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
+from kvstore.member.rpc.readers.checked import CheckedReaders
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.workers import Workers
@@ -25,8 +26,10 @@ class DocumentHandlers:
         workers: Workers,
         tasks: Tasks,
         reports: ReportIndex,
+        readers: CheckedReaders,
     ) -> None:
         self._reports = reports
+        self._readers = readers
         self._access = access
         self._merged = merged
         self.workers = workers
@@ -77,6 +80,6 @@ class DocumentHandlers:
         from kvstore.member.rpc.documents.editor import DocumentEditor  # noqa: PLC0415
 
         self._editor = self._editor or DocumentEditor(
-            self._access, self._merged, self.workers, self._reports
+            self._access, self._merged, self.workers, self._reports, self._readers
         )
         return self._editor

@@ -16,20 +16,20 @@ from kvstore.documents.editing.body import too_large as document_too_large
 from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS
 from kvstore.documents.planning.baseline import Stamp, is_origin
 from kvstore.documents.planning.changes import OPERATION_BYTES
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
-from kvstore.member.rpc.checks.handlers import TOO_BUSY
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.auth.authorize import write_coverage
+from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
@@ -37,16 +37,14 @@ from kvstore.types.prefixes import GATEWAY, ISSUERS, SERVICES
 from kvstore.types.rows import Rpc
 from kvstore.util.cycles import copy_of
 
-READERS_SECONDS_MAX: Final = 4.0
-"""How long a change waits for the check of its readers, before it proceeds without the result."""
 REJECTIONS_SECONDS_MAX: Final = 2.0
-"""The same for the list of instances that reject their values. Clients wait for ten seconds."""
+"""How long a change waits for the list of instances that reject their values, which only warns."""
 
 QUICK_ITEMS_MAX: Final = 16
 QUICK_BYTES_MAX: Final = 16 * 1024
 """The limits of the responses with which a revert is still planned on the event loop."""
 
-_QUICK_CALLS: Final = ("batch", "check", "config_readers", "policy_list", "policy_validate")
+_QUICK_CALLS: Final = ("batch", "check", "policy_list", "policy_validate")
 _PARSED: Final = [GATEWAY, SERVICES]
 """The prefixes whose values the checks parse."""
 
@@ -58,6 +56,7 @@ class MemberParts(NamedTuple):
     merged: Documents
     reports: ReportIndex
     instances: InstanceReaders
+    readers: CheckedReaders
 
 
 class MemberHost:
@@ -89,6 +88,7 @@ class MemberHost:
         self._caller = caller
         self._identity = identity
         self._is_revert = is_revert
+        self._readable = read_coverage(backend.machine.auth, identity)
         self._writable = write_coverage(backend.machine.auth, identity)
         self._deadline = backend.deadline(caller)
         self._prefetched: list[tuple[t.Record, Any]] = []
@@ -152,15 +152,7 @@ class MemberHost:
         call = partial(call_async, getattr(self._rpc, method), request, self._caller)
         if isinstance(request, t.RolloutStatusRequest):
             return await self._status(request.prefix, call)
-        if not isinstance(request, t.CheckRequest):
-            return await call()
-        # With this timeout, the check ends when nobody waits for it.
-        caller = replace(self._caller, timeout_seconds=READERS_SECONDS_MAX)
-        try:
-            async with asyncio.timeout(READERS_SECONDS_MAX):
-                return await call_async(self._rpc.check, request, caller)
-        except TimeoutError:
-            raise KvError(Code.DEADLINE_EXCEEDED, TOO_BUSY) from None
+        return await call()
 
     async def _status(self, prefix: bytes, call: Callable[[], Awaitable[Any]]) -> Any:
         """List the instances only if a plan needs them, since a large fleet takes seconds."""
@@ -179,6 +171,10 @@ class MemberHost:
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that the caller may not write."""
         return {key for key in keys if not self._writable.covers_key(key)}
+
+    def may_read(self, key: bytes) -> bool:
+        """Return whether the caller may read a key."""
+        return self._readable.covers_key(key)
 
     async def check_ownership(self, writes: KeyChanges) -> None:
         """Raise the error with which this member would reject the writes of a team."""
@@ -211,6 +207,19 @@ class MemberHost:
         size = txn_bytes(batch)
         is_over = size + ENVELOPE_BYTES > config.max_request_bytes
         return too_large(size, config.max_request_bytes) if is_over else None
+
+    async def readers(self, prefix: bytes) -> Sequence[t.ConfigReader]:
+        """List what the keys under a prefix are checked for, whatever the caller's permissions."""
+        readers = await on_loop(partial(self._parts.readers.under, prefix))
+        self.is_quick &= len(readers) <= QUICK_ITEMS_MAX
+        return readers
+
+    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
+        """Read the first keys of a layer, whatever the caller's permissions."""
+        request = t.RangeRequest(layer, prefix_end(layer), count)
+        page = await on_loop(partial(self._parts.access.read, request))
+        self.is_quick &= _is_short(page)
+        return page
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return the layers that instances read as files, if they overlap a prefix."""

@@ -158,15 +158,15 @@ class PolicyHandlers:
                 hints=hints,
                 may_quote=lambda key: access is None or access.read.covers_key(key),
             )
-            spanning, lacked = await check.of_writes()
+            readers = partial(self._checks.readers_under, request.common_prefix)
+            spanning, lacked = await check.of_writes(readers)
             violations += [each for each in spanning if self._may_see(access, each)]
             if not violations:
                 # On its own, a valid file fails only for what the stored file lacked too.
                 files = [each._replace(stored_file=b"") for each in values if each.stored_file]
                 lacked += await self._checker.check_values(client, files)
             if lacked := [each for each in lacked if self._may_see(access, each)]:
-                readers = await self._checks.readers_under(request.common_prefix)
-                warnings = describe_missing(await check.unsupplied(lacked, readers))
+                warnings = describe_missing(await check.unsupplied(lacked, await readers()))
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more, warnings)
 

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterator
 
 from sortedcontainers import SortedList
 
-from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.readers import table
 from kvstore.member.rpc.readers.table import Client, LastRead, Reader, Selection
 
@@ -19,16 +18,9 @@ class ReaderCopies:
     Args:
         clock: Returns the monotonic time in seconds.
         members: Returns the number of members.
-        layers: Counts the layers of its readers.
     """
 
-    def __init__(
-        self,
-        clock: Callable[[], float],
-        members: Callable[[], int],
-        layers: KnownLayers | None = None,
-    ) -> None:
-        self._layers = layers or KnownLayers()
+    def __init__(self, clock: Callable[[], float], members: Callable[[], int]) -> None:
         self._clock = clock
         self._members = members
         self._clients: dict[Client, table.ClientReads] = {}
@@ -47,7 +39,6 @@ class ReaderCopies:
         read = own.reads.get(selection)
         if read is None:
             read = own.reads[selection] = LastRead(copy.size_bytes)
-            self._layers.add(selection[0])
             own.size_bytes += read.size_bytes
             self._size_bytes += read.size_bytes
         if copy.revision and copy.served_at > read.served_at:
@@ -75,7 +66,6 @@ class ReaderCopies:
     def _evict(self, client: Client, selection: Selection) -> None:
         own = self._clients[client]
         read = own.reads.pop(selection)
-        self._layers.remove(selection[0])
         self._by_time.remove((read.time, client, selection))
         own.size_bytes -= read.size_bytes
         self._size_bytes -= read.size_bytes

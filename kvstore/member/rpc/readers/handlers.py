@@ -6,6 +6,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.documents.keys import completed_prefix
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.system_access import SystemAccess
@@ -31,11 +32,13 @@ class ReaderHandlers:
         access: SystemAccess,
         registry: ReaderRegistry,
         instances: InstanceReaders,
+        checked: CheckedReaders,
         tasks: Tasks,
     ) -> None:
         self._access = access
         self._registry = registry
         self._instances = instances
+        self._checked = checked
         self._tasks = tasks
         self.table = registry.table
         self.record = registry.table.record
@@ -55,7 +58,7 @@ class ReaderHandlers:
         caller: CallContext,
         reply: Reply[t.ForgetReadersResponse],
     ) -> None:
-        """Forget the readers at some addresses, so that no change is checked for them."""
+        """Forget the readers at some addresses, until they read again."""
         self._tasks.start(self._forget(request, caller), reply)
 
     async def _forget(
@@ -74,19 +77,18 @@ class ReaderHandlers:
             await self._registry.forget(prefix, address)
         return t.ForgetReadersResponse(self._access.backend.header(), len(gone))
 
-    async def under(self, prefix: bytes) -> list[t.ConfigReader]:
-        """List the readers of any key under a prefix, with instances. It does not authorize."""
-        readers = (await self._registry.under(prefix)).readers
-        return readers + await self._instances.under(prefix, readers)
-
     async def _list(
         self, request: t.ConfigReadersRequest, caller: CallContext
     ) -> t.ConfigReadersResponse:
         access = self._access
         await access.admit(request, caller)
-        response = await self._registry.under(request.prefix)
-        if request.with_instances:
-            response.readers += await self._instances.under(request.prefix, response.readers)
+        if request.checked:
+            readers = await self._checked.under(request.prefix)
+            response = t.ConfigReadersResponse(access.backend.header(), readers)
+        else:
+            response = await self._registry.under(request.prefix)
+            if request.with_instances:
+                response.readers += await self._instances.under(request.prefix, response.readers)
         # Permissions may have been revoked in the meantime.
         identity = await access.admit(request, caller)
         visibility = Visibility(read_coverage(access.backend.machine.auth, identity))
@@ -104,6 +106,5 @@ def _visible(
         if not count % _STEP and budget.spent():
             yield
         if visibility.lists(prefix, reader.prefixes):
-            reader.prefixes = visibility.reader_layers(reader.prefixes)
-            result.append(reader)
+            result.append(visibility.reader(reader))
     return result

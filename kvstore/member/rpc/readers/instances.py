@@ -6,8 +6,8 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.output import FORMATS
+from kvstore.member.rpc.readers.report_index import ReportIndex, layers_among
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
-from kvstore.member.rpc.rollouts.report_index import ReportIndex, layers_among
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
@@ -21,6 +21,10 @@ class InstanceReaders:
     def __init__(self, access: SystemAccess, index: ReportIndex) -> None:
         self._access = access
         self._index = index
+
+    def may_be_read(self, key: bytes) -> bool:
+        """Return whether a key may be in an instance's layer. This is a hot path."""
+        return self._index.may_be_read(key)
 
     async def under(self, prefix: bytes, known: Sequence[t.ConfigReader]) -> list[t.ConfigReader]:
         """List the readers of any key under a prefix that are not among the known ones."""

@@ -14,9 +14,6 @@ the read that got ``revision``. It is nil if no read has succeeded.
 The same rows are the notes that members copy from each other (``node/peer_notes.py``). A listing
 asks the peers only for their own reads, and adds this member's copies. The copies do not move
 ``complete_since``, because a member that crashed may have served a read after the last copy.
-
-A write of one key consults only ``KnownLayers``. A member therefore also sends its peers the row of
-each reader that adds a layer, immediately. A peer that misses it copies it later.
 """
 
 import math
@@ -31,7 +28,6 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.peer_notes import PeerNotes, Topic
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
-from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.member.rpc.readers.copies import ReaderCopies
 from kvstore.member.rpc.readers.forgotten import Forgetting, ForgottenReaders
 from kvstore.member.rpc.readers.table import (
@@ -51,9 +47,6 @@ SILENT_SECONDS: Final = 10.0
 
 _METHOD: Final = "config.readers"
 _FORGET: Final = "config.forget"
-_NEW_LAYER: Final = "config.new_layer"
-_ANNOUNCEMENTS_MAX: Final = 256
-"""How many new layers may be in flight to the peers."""
 _UNREACHABLE: Final = "it is unreachable"
 _STEP: Final = 64
 
@@ -94,7 +87,6 @@ class ReaderRegistry:
         peers: Peers,
         notes: PeerNotes,
         wall_clock: Callable[[], float],
-        layers: KnownLayers,
     ) -> None:
         self._access = access
         self._view = view
@@ -102,11 +94,9 @@ class ReaderRegistry:
         self._notes = notes
         self._wall_clock = wall_clock
         self._silent_until: dict[int, float] = {}
-        self.table = ReaderTable(view.now, layers, self._announce)
-        self._announcements = 0
-        self._copies = ReaderCopies(view.now, lambda: len(view.roster.members), layers)
+        self.table = ReaderTable(view.now)
+        self._copies = ReaderCopies(view.now, lambda: len(view.roster.members))
         peers.serve(_METHOD, self._on_request)
-        peers.serve(_NEW_LAYER, self._on_new_layer)
         notes.share("readers", Topic(_decode_row, self._changed_since, self._copy))
         self._forgotten = forgotten = ForgottenReaders(view.now)
         peers.serve(_FORGET, self._on_forget)
@@ -125,20 +115,6 @@ class ReaderRegistry:
 
     def _on_forget(self, body: bytes, reply: CallReply) -> None:
         self._forgotten.merge(_decode_forgetting(body), self._view.now())
-        reply(b"")
-
-    def _announce(self, reader: Reader) -> None:
-        def done(_: PeerResponses) -> None:
-            self._announcements -= 1
-
-        if self._announcements < _ANNOUNCEMENTS_MAX:
-            self._announcements += 1
-            body = msgspec.msgpack.encode(_row(reader, self._view.now()))
-            self._peers.call_each(self._view.others, _NEW_LAYER, body, PEER_SECONDS_MAX, done)
-
-    def _on_new_layer(self, body: bytes, reply: CallReply) -> None:
-        # A copy must not seem newer than its original, so it counts as delayed until its timeout.
-        self._copy(_decode_row(body), self._view.now() - PEER_SECONDS_MAX)
         reply(b"")
 
     async def under(self, prefix: bytes) -> t.ConfigReadersResponse:

@@ -7,7 +7,6 @@ from typing import Final
 
 import msgspec
 
-from kvstore.member.rpc.checks.known_layers import KnownLayers
 from kvstore.types.readers import FAILING_SECONDS
 
 TABLE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -92,19 +91,10 @@ class ReaderTable:
 
     Args:
         clock: Returns the monotonic time in seconds.
-        layers: Counts the layers of its readers.
-        on_new_layer: Receives each reader that adds to ``layers``.
     """
 
-    def __init__(
-        self,
-        clock: Callable[[], float],
-        layers: KnownLayers | None = None,
-        on_new_layer: Callable[[Reader], None] = lambda _: None,
-    ) -> None:
+    def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._layers = layers or KnownLayers()
-        self._on_new_layer = on_new_layer
         self._clients: OrderedDict[Client, ClientReads] = OrderedDict()
         """The least recent first, as are the reads of each. None of them is empty."""
         self._size_bytes = 0
@@ -137,8 +127,6 @@ class ReaderTable:
             read.has_failed, read.changed_at = revision is None, now
         if revision is not None and not is_refresh:
             read.served_at, read.revision = read.time, revision
-        if known is None and self._layers.add(selection[0]):
-            self._on_new_layer((client, selection, read))
 
     def readers(self) -> Iterator[Reader]:
         """Iterate over the readers, the least recent client first, until the next read."""
@@ -171,7 +159,6 @@ class ReaderTable:
     def _evict(self, own: ClientReads) -> None:
         selection = next(iter(own.reads))
         read = own.reads.pop(selection)
-        self._layers.remove(selection[0])
         own.size_bytes -= read.size_bytes
         self._size_bytes -= read.size_bytes
         self._forgotten_at = max(self._forgotten_at, read.time)

@@ -29,6 +29,8 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 
 REPORTS: Final = t.SYSTEM_PREFIX + b"reports/"
+EXITS: Final = t.SYSTEM_PREFIX + b"exits/"
+"""The last report of each process that removed it, until that report's lease expires."""
 ROLLOUTS: Final = t.ROLLOUTS_PREFIX
 DRIVERS: Final = t.SYSTEM_PREFIX + b"drivers/"
 CHECKS: Final = t.SYSTEM_PREFIX + b"checks/"

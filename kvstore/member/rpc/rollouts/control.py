@@ -16,6 +16,7 @@ from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError
 from kvstore.member.rpc.policy.write_guard import values_to_validate
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.records.rollouts import (
     CHECKS,
     DRIVERS,
@@ -32,7 +33,6 @@ from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollouts import history, requirements, transactions
 from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import RoutedServices
 from kvstore.member.rpc.rollouts.status import States, StatusReader
 from kvstore.member.rpc.system_access import SystemAccess

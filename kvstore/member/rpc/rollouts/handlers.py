@@ -5,8 +5,8 @@ from collections.abc import Callable
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.views import ConfigViews
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.control import RolloutControl
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.rollouts.services import RolloutServices
 from kvstore.member.rpc.system_access import SystemAccess

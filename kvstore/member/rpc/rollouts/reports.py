@@ -12,7 +12,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import history_advice
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.views import ConfigViews, SharedResult, checked
-from kvstore.member.rpc.records.rollouts import encode, report_in, report_key, reports_of
+from kvstore.member.rpc.records.rollouts import EXITS, encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.known_reports import KnownReport, KnownReports
 from kvstore.member.rpc.rollouts.owners import owner_of, registration_key
 from kvstore.member.rpc.rollouts.pools import pools_of
@@ -21,7 +21,7 @@ from kvstore.member.rpc.rollouts.report_writer import ReportWriter
 from kvstore.member.rpc.rollouts.sender import Sender
 from kvstore.member.rpc.rollouts.transactions import delete, put
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
-from kvstore.member.rpc.rollouts.workers import EXITS, new_report
+from kvstore.member.rpc.rollouts.workers import new_report
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import SYSTEM, Identity

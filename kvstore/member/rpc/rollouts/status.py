@@ -9,9 +9,11 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
+from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.records.departures import Departures
 from kvstore.member.rpc.records.rollouts import (
     CHECKS,
+    EXITS,
     HISTORY,
     RESULTS,
     ROLLOUTS,
@@ -21,9 +23,8 @@ from kvstore.member.rpc.records.rollouts import (
 )
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
-from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
-from kvstore.member.rpc.rollouts.workers import EXITS, merged
+from kvstore.member.rpc.rollouts.workers import merged
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.store.auth.authorize import Identity, read_coverage

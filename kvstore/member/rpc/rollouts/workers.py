@@ -9,8 +9,6 @@ import msgspec
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import id_of, instance_id
 
-EXITS: Final = t.SYSTEM_PREFIX + b"exits/"
-"""The last report of each process that removed it, until that report's lease expires."""
 FORMAT_LENGTH_MAX: Final = 16
 _revision: Final = attrgetter("revision")
 

@@ -87,6 +87,7 @@ def test_source_relaxes_only_the_rules_that_it_names() -> None:
         (Unfinished.WARN, Code.INTERNAL, Kind.UNCHECKED),
         (Unfinished.OBJECT, Code.RESOURCE_EXHAUSTED, Kind.BROKEN_READER),
         (Unfinished.OBJECT, Code.INTERNAL, None),
+        (Unfinished.RETRY, Code.RESOURCE_EXHAUSTED, None),
         (Unfinished.FAIL, Code.RESOURCE_EXHAUSTED, None),
     ],
 )
@@ -107,9 +108,29 @@ async def test_row_decides_about_a_check_that_cannot_finish(unfinished, code, ki
             assert await pipeline.run_checks(change_of()) == [ADVICE, unchecked]
 
 
+@pytest.mark.parametrize(
+    ("force", "finding", "is_retried"),
+    [(False, ADVICE, True), (True, ADVICE, False), (False, BROKEN, False)],
+)
+async def test_check_without_time_is_retried_unless_forced_or_rejected(force, finding, is_retried):
+    async def run(_: Change) -> AsyncIterator[t.Notice]:
+        yield finding
+        raise ErrorKind.CHECK_TIMED_OUT.error()
+
+    check = Check(run, question="whether it works")
+    rule = next(each for each in RULES if each.kind == Kind.BROKEN_READER)
+    with mock.patch.object(pipeline, "_BY_CHECK", {check: rule._replace(check=check)}):
+        if is_retried:
+            with pytest.raises(KvError, match="in time") as raised:
+                await pipeline.run_checks(change_of(force=force))
+            assert raised.value.retryable
+        else:
+            findings = await pipeline.run_checks(change_of(force=force))
+            assert [each.kind for each in findings] == [finding.kind, Kind.UNCHECKED]
+
+
 async def test_too_many_keys_for_one_transaction_are_not_blamed_on_their_size() -> None:
-    readers = t.ConfigReadersResponse(readers=[t.ConfigReader(prefixes=[b"shop/"])])
-    host = mock.Mock(send=mock.AsyncMock(return_value=readers))
+    host = mock.Mock(readers=mock.AsyncMock(return_value=[t.ConfigReader(prefixes=[b"shop/"])]))
     keys = [PlannedChange(b"shop/%d" % it, None, b"") for it in range(t.BATCH_CHANGES_MAX + 1)]
     draft = Draft(Plan(b"shop/", 1, keys, (), False, ()))
     change = Change(host, t.ChangeRequest(b"shop/"), KeyChanges(), t.BatchRequest(), draft)

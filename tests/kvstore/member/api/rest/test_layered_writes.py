@@ -6,6 +6,7 @@ from typing import Any
 
 from kvstore.schemas.missing import MISSING_MAX
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
@@ -67,7 +68,7 @@ async def test_concurrent_patches_that_empty_a_layer_keep_it(cluster: Cluster) -
 @scenario(1, size=1)
 async def test_schema_warns_about_the_reader_that_it_breaks(cluster: Cluster) -> None:
     client = await layers(cluster, {"pool": 10}, {"pool": 80})
-    await client("GET", URL)
+    await define(cluster[0], "shop")
     loose, strict = ({"properties": {"pool": {"maximum": most}}} for most in (90, 50))
     assert warnings(await set_schema(client, "base/", loose)) == []
     for target, status in (("base/?dry_run", 200), ("base/", 409)):
@@ -78,18 +79,15 @@ async def test_schema_warns_about_the_reader_that_it_breaks(cluster: Cluster) ->
 
 
 @scenario(1, size=1)
-async def test_write_succeeds_whether_or_not_the_reader_is_remembered(cluster: Cluster) -> None:
+async def test_write_succeeds_whether_or_not_the_service_is_defined(cluster: Cluster) -> None:
     client = await layers(cluster, {"db": {"password": "x"}}, {"rps": 1})
     assert (await set_schema(client, "prod/", NEEDS_PASSWORD)).status == 400
-    await client("GET", URL)
+    await define(cluster[0], "shop")
     assert warnings(await set_schema(client, "prod/", NEEDS_PASSWORD)) == []
     assert warnings(await patch(client, "prod/", {"rps": 2})) == []
     assert (await patch(client, "prod/", {"rps": None})).status == 400
 
-    (host,) = cluster.hosts
-    await host.stop()
-    await host.start()
-    client = RestClient(await cluster.wait_leader())
+    await client("DELETE", "/v1/kv/service-definitions/shop")
     (warning,) = warnings(await patch(client, "prod/", {"db": {"pool": 2}}))
     assert warning.startswith("the schema requires prod/db/password,")
     assert (await patch(client, "prod/", {"rps": None})).status == 400
@@ -105,6 +103,7 @@ async def test_whole_file_may_still_lack_a_required_property(cluster: Cluster) -
     (warning,) = warnings(await patch(client, "prod/", {"rps": 2}))
     assert warning.startswith("the schema requires prod/db,")
     assert (await client("GET", URL)).json["rps"] == 2
+    await define(cluster[0], "shop")
     assert warnings(await set_schema(client, "prod/", NEEDS_PASSWORD)) == []
     assert (await client("PUT", "/v1/kv/prod/", b"other: 1")).status == 400
 

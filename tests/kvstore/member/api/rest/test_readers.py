@@ -8,12 +8,11 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.node.peer_notes import PULL_SECONDS
-from kvstore.member.rpc.checks import reader_check as check
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.readers import registry
 from kvstore.member.rpc.readers.forgotten import FORGOTTEN_MAX, Forgetting, ForgottenReaders
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
+from tests.kvstore.member.api.rest_readers import LAYERS, define, patch, read, ready
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import report, status
 from tests.support.cluster import Cluster
@@ -32,7 +31,7 @@ def test_item_override_warns_once_if_it_drops_other_items() -> None:
         await patch(client, "base/", {"ids": [1, 2, 3], "zones": ["eu", "us"]})
         (without_reader,) = await patch(client, "prod/", {"zones[0]": "ap"})
         assert "other items and fields are dropped" in without_reader
-        assert await read(leader, f"{LAYERS}&format=env") == 200
+        await define(leader, "shop", formats=("env",))
         assert await patch(client, "prod/", {"ids[1]": 9}) == []
         (warning,) = await patch(client, "prod/", {"ids[0]": 8})
         assert "drops 1 other value of the list base/ids" in warning
@@ -90,7 +89,7 @@ def test_list_names_the_members_that_it_lacks_and_since_when_it_is_complete() ->
         assert (result["complete_since"], len(result["readers"])) == (None, 1)
         assert result["missing_members"][0].endswith("it is unreachable")
         started = leader.service.now()
-        assert len(await patch(RestClient(leader), "prod/&force", {"path": "/"})) == 1
+        assert await patch(RestClient(leader), "prod/", {"path": "/"}) == []
         assert leader.service.now() - started < registry.PEER_SECONDS_MAX
 
         await asyncio.sleep(registry.SILENT_SECONDS)
@@ -127,30 +126,25 @@ def test_peer_revision_counts_only_with_the_time_of_its_read(field: bytes, revis
     run_scenario(work, 5)
 
 
-def test_write_warns_about_the_layers_and_format_of_each_reader(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_write_warns_about_the_layers_and_format_of_each_reader() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(leader := await ready(cluster))
         follower, _ = await cluster.followers()
         schema = '{"properties": {"db": {"properties": {"port": {"type": "integer"}}}}}'
         await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"base/", schema=schema)))
         assert await patch(client, "prod/&dry_run", {"path": "/", "db": {"port": "many"}}) == []
-        await read(follower, f"{LAYERS}&format=json")
+        await define(follower, "shop")
         assert await patch(client, "prod/&dry_run", {"path": "/"}) == []
         (warning,) = await patch(client, "prod/&dry_run&force", {"db": {"port": "many"}})
-        assert warning.startswith("a client at 10.0.0.7 reads base/ + prod/ in json format: ")
+        assert warning.startswith("service shop reads base/ + prod/ in json format: ")
         assert "port" in warning
-        await read(follower, f"{LAYERS}&format=env")
+        await define(follower, "shop", formats=("json", "env"))
         assert await patch(client, "other/", {"path": "/"}) == []
         (warning,) = await patch(client, "prod/&force", {"path": "/"})
         assert "in env format:" in warning
         assert "protected variable PATH" in warning
         assert await read(leader, f"{LAYERS}&format=env") == 409
         assert await patch(client, "prod/", {"name": "shop"}) == []
-        monkeypatch.setattr(check, "SELECTIONS_MAX", 1)
-        (warning,) = await patch(client, "prod/", {"name": "cart"})
-        assert warning.startswith("1 more reader not checked")
 
     run_scenario(work, 3)
 
@@ -175,24 +169,25 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         assert (first[0], first[1][:7], second[1][:7]) == (b"base/", b"(hidden", b"(hidden")
         assert first != second
 
+        await define(host, "shop", caller=root, formats=("env",), optional=("base/",))
         (warning,) = await patch(RestClient(host, dev), "base/&dry_run&force", {"path": "/"})
-        assert warning.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format: ")
+        assert warning.startswith("service (hidden) reads base/ + (hidden) in env format: ")
         assert "PATH" not in warning
         probe = t.CheckRequest([t.PutRequest(b"base/path", b"/")], is_planned=True)
         assert texts(await host.call("check", probe, guest)) == []
 
-        assert await read(host, f"{LAYERS}&required&format=env", root) == 200
+        await define(host, "strict", caller=root, formats=("env",))
         deletion = t.DeleteRangeRequest(b"base/", b"base0")
         probe = t.CheckRequest(deletes=[deletion], is_planned=True)
         *optional, required = sorted(
             texts(await host.call("check", probe, dev)),
             key=lambda warning: "reading it fails" in warning,
         )
-        assert len(optional) == 3, "one reader of the URL, and two instances"
+        assert len(optional) == 3, "one service, and two instances"
         for warning in optional:
             assert warning.endswith("base/ has no keys")
             assert " reads base/ + (hidden)" in warning
-        assert required.startswith("root at 10.0.0.7 reads base/ + (hidden) in env format")
+        assert required.startswith("service (hidden) reads base/ + (hidden) in env format")
         assert "reading it fails: there are no keys under base/," in required
 
     run_scenario(work, 4)
@@ -228,7 +223,7 @@ async def test_refresh_is_not_a_read_and_an_idle_one_raises_no_alert(cluster: Cl
 @scenario(1, size=1)
 async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: Cluster) -> None:
     client = RestClient(host := await ready(cluster))
-    await read(host, f"{LAYERS}&format=json")
+    await define(host, "shop")
     assert await patch(client, "base/", {"db": {"port": 2}}) == []
     assert await patch(client, "prod/", {"db": {"host": "db2"}}) == []
     (warning,) = await patch(client, "base/", {"db": {"host": "new"}})
@@ -239,14 +234,11 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     assert await patch(client, "base/", {"db.host": "b"}) == [warning]
 
     await add_user(host, "dev", (t.PermissionType.READWRITE, b"base/", b"base0"))
-    root = RestClient(host, await enable(host))
+    await enable(host)
     dev = RestClient(host, await log_in(host, "dev"))
-    for change in ({"db.host": "c"}, {"n": 3}):
-        (warning,) = await patch(dev, "base/", change)
-        assert warning.startswith("overrides not checked for 1 reader")
-    for number, (secret, count) in enumerate((("prod/pin", 1), ("prod/", 0)), 4):
-        assert (await root("PUT", f"/v1/policies/{secret}", b'{"secret": true}')).status == 200
-        assert len(await patch(dev, "base/", {"n": number})) == count
+    (hidden,) = await patch(dev, "base/", {"db.host": "c"})
+    assert hidden.endswith("overridden by (hidden)")
+    assert await patch(dev, "base/", {"n": 3}) == []
 
 
 @scenario(1)
@@ -281,7 +273,7 @@ async def test_override_of_a_secret_is_rejected_unless_it_is_secret_too(cluster:
     await set_policy("base/pin")
     await patch(client, "base/", {"pin": "shared"})
     await patch(client, "host/", {"pin": "own"})
-    await read(follower, f"{LAYERS}&prefix=host/&format=json")
+    await define(follower, "shop", "base/", "prod/", "host/")
     put = t.CheckRequest([t.PutRequest(b"prod/pin", b"hunter2")])
     (warning,) = texts(await leader.call("check", put))
     assert warning.startswith("prod/pin overrides the secret base/pin")
@@ -289,7 +281,7 @@ async def test_override_of_a_secret_is_rejected_unless_it_is_secret_too(cluster:
     assert "hunter2" not in warning
 
     await leader.call("delete_range", t.DeleteRangeRequest(b"host/pin"))
-    await read(follower, f"{LAYERS}&format=yaml")
+    await define(follower, "mail", formats=("yaml",))
     rejected = await client("PATCH", "/v1/config?prefix=prod/", b'{"pin": "hunter2"}')
     assert rejected.status == 409
     assert warning in rejected.json["error"]
@@ -302,7 +294,8 @@ async def test_override_of_a_secret_is_rejected_unless_it_is_secret_too(cluster:
     await add_user(leader, "dev", (t.PermissionType.READWRITE, b"host/", b"host0"))
     await enable(leader)
     dev = RestClient(leader, await log_in(leader, "dev"))
-    assert await patch(dev, "host/", {"pin": "over hidden layers"}) == []
+    rejected = await dev("PATCH", "/v1/config?prefix=host/", b'{"pin": "over hidden layers"}')
+    assert "host/pin overrides the secret (hidden), but" in rejected.json["error"]
 
 
 def test_forgotten_reader_stays_forgotten_on_every_member() -> None:
@@ -329,3 +322,30 @@ def test_oldest_forgetting_is_dropped_at_the_limit() -> None:
     for number in range(FORGOTTEN_MAX + 1):
         forgotten.merge(Forgetting(b"shop/", str(number)), float(number))
     assert [forgotten.covers(each, [b"shop/"], 6000.0) for each in "01"] == [False, True]
+
+
+@scenario(1, size=1)
+async def test_writer_without_read_permission_is_checked_and_tests_no_guess(
+    cluster: Cluster,
+) -> None:
+    client = RestClient(host := await ready(cluster))
+    await patch(client, "base/", {"debug": True, "pin": "1234", "db": {"pin": "1234"}})
+    await patch(client, "prod/", {"pin": "own"})
+    await define(host, "shop", formats=("json", "properties"))
+    await define(host, "job", "base/", "last/")
+    await host.put(b"last/a", b"1")
+    write = t.PermissionType.WRITE
+    await add_user(host, "ci", (write, b"base/", b"base0"), (write, b"last/", b"last0"))
+    root = await enable(host)
+    ci = RestClient(host, caller := await log_in(host, "ci"))
+    rejected = await ci("PUT", "/v1/kv/last/debug", b"off")
+    assert "not true or false, unlike (hidden)" in rejected.json["error"]
+    assert (await ci("DELETE", "/v1/kv/last/a")).status == 204
+    assert (await host.call("range", t.RangeRequest(b"last/"), root)).count == 1
+    for key in (b"base/pin", b"base/db.pin"):
+        checks = (t.CheckRequest([t.PutRequest(key, each)]) for each in (b"1234", b"1235"))
+        right, wrong = [texts(await host.call("check", each, caller)) for each in checks]
+        assert right == wrong != []
+    await host.call("put", t.PutRequest(b"prod/debug", b"false"), root)
+    rejected = await ci("DELETE", "/v1/kv/base/debug")
+    assert "(hidden) is true or false only because" in rejected.json["error"]

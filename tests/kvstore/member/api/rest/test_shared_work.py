@@ -28,6 +28,7 @@ from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.shared.runtime.result_cache import ResultCache
 from tests.kvstore.member.api import rest_client
 from tests.kvstore.member.api.rest.document_layers import LAYERS, PORT, SHOP, put, set_schema
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts import support as rollouts
 from tests.support.cluster import Cluster
@@ -169,7 +170,7 @@ async def test_readers_reuse_the_work_of_the_write_check(cluster: Cluster) -> No
     client = Client(host := await rollouts.upgraded(cluster))
     await put(host, shop_port="1")
     await set_schema(client, PORT)
-    await client("GET", SHOP)
+    await define(host, "shop", "shop/")
     await client("PATCH", "/v1/config?prefix=shop/", b'{"port": 2}')
     with spy(layers, "_parse_layer") as parse, spy(PolicyValidator, "check_layers") as check:
         assert (await client("GET", SHOP)).json == {"port": 2}

@@ -8,16 +8,16 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.errors import ErrorKind
+from kvstore.member.rpc.checks.handlers import BUILD_SECONDS
 from kvstore.member.rpc.checks.put_check import PutCheck
 from kvstore.member.rpc.document_reads.documents import Document, Documents
-from kvstore.member.rpc.documents.host import READERS_SECONDS_MAX
 from kvstore.member.rpc.policy.handlers import SCANS_MAX
 from tests.kvstore.member.api.rest_client import RestClient
-from tests.kvstore.member.api.rest_readers import LAYERS, patch, read, ready
+from tests.kvstore.member.api.rest_readers import define, patch, ready
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario, scenario
 
-SHOP = "/v1/config?prefix=shop/"
 BURST = 2 * SCANS_MAX
 
 
@@ -29,14 +29,14 @@ async def shop(cluster: Cluster, format_name: str) -> RestClient:
     """Store a typed layer, which has a reader."""
     client = RestClient(leader := await ready(cluster))
     await patch(client, "shop/", {"port": 80, "debug": False, "name": "shop", "ids": [1]})
-    assert await read(leader, f"{SHOP}&format={format_name}") == 200
+    await define(leader, "shop", "shop/", formats=(format_name,))
     return client
 
 
 @scenario(size=1)
 async def test_burst_that_keeps_types_builds_nothing_and_is_still_checked(cluster: Cluster) -> None:
     client = await shop(cluster, "json")
-    assert await read(await cluster.wait_leader(), f"{SHOP}&format=properties") == 200
+    await define(await cluster.wait_leader(), "spring", "shop/", formats=("properties",))
     values = [("port", b"%d" % each) for each in range(BURST)]
     values += [("debug", b"true"), ("name", b"cart")]
     with spy(Documents, "build") as build, spy(PutCheck, "_check") as check:
@@ -55,7 +55,7 @@ async def test_fitting_update_of_an_untyped_override_builds_nothing(cluster: Clu
     updates = [("port", b"81", b"8.5\n"), ("debug", b"true", b"false"), ("name", b"a b", b"c")]
     for key, value, _ in updates:
         assert (await client("PUT", f"/v1/kv/prod/{key}", value)).status == 201
-    assert await read(await cluster.wait_leader(), f"{SHOP}&prefix=prod/&format=json") == 200
+    await define(await cluster.wait_leader(), "prod", "shop/", "prod/")
     with spy(Documents, "build") as build, spy(PutCheck, "_check") as check:
         for key, _, value in updates:
             assert (await client("PUT", f"/v1/kv/prod/{key}", value)).status == 200
@@ -80,7 +80,7 @@ def test_value_of_the_same_type_is_rejected_if_it_breaks_a_format(
         puts = [t.RequestOp(request_put=t.PutRequest(each, b"a")) for each in keys]
         hints = [t.KeyHint(each, "string") for each in keys]
         await leader.call("batch", t.BatchRequest(success=puts, hints=hints))
-        assert await read(leader, f"{SHOP}&format={format_name}") == 200
+        await define(leader, "shop", "shop/", formats=(format_name,))
         response = await client("PUT", f"/v1/kv/shop/{key}", value)
         assert response.status == 409
         assert b"reading it fails" in response.body
@@ -94,14 +94,14 @@ async def test_value_of_the_same_type_meets_the_schema_of_another_layer(cluster:
     await patch(client, "prod/", {"db": {"port": 2}})
     schema = json.dumps({"properties": {"db": {"properties": {"port": {"maximum": 9}}}}})
     await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"base/", schema=schema)))
-    assert await read(leader, f"{LAYERS}&format=json") == 200
+    await define(leader, "shop")
     assert (await client("PUT", "/v1/kv/prod/db/port", b"10")).status == 409
 
 
 @scenario(size=1)
 async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Cluster) -> None:
     client = await shop(cluster, "yaml")
-    assert await read(await cluster.wait_leader(), "/v1/config?prefix=base/&format=env") == 200
+    await define(await cluster.wait_leader(), "base", "base/", formats=("env",))
     original, running, counts = Documents.build, [], []
 
     async def build(self: Documents, view: Any, *rest: Any, **options: Any) -> Document:
@@ -109,7 +109,7 @@ async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Clu
             running.append(view)
             counts.append(len(running))
             try:
-                await asyncio.sleep(10 * READERS_SECONDS_MAX)
+                await asyncio.sleep(10 * BUILD_SECONDS)
             finally:
                 running.pop()
         return await original(self, view, *rest, **options)
@@ -121,6 +121,50 @@ async def test_burst_has_one_build_at_a_time_and_leaves_none_behind(cluster: Clu
         bystander = await client("PATCH", "/v1/config?prefix=base/", b'{"path": "/"}')
         assert b"protected variable PATH" in bystander.body
         assert not burst.done()
-        assert {each.status for each in await burst} == {200}
+        assert {each.status for each in await burst} == {429}
         await asyncio.sleep(0.1)
-    assert (counts, running) == ([1], [])
+    assert (set(counts), running) == ({1}, [])
+
+
+async def many_services(cluster: Cluster, count: int) -> RestClient:
+    """Define services that share ``base/``. The last one has a name like one of the base's."""
+    leader = await ready(cluster)
+    for number in range(count):
+        await leader.put(b"s%d/%b" % (number, b"name" if number < count - 1 else b"DB_PORT"), b"1")
+        await define(leader, f"s{number}", "base/", f"s{number}/", formats=("json", "env"))
+    return RestClient(leader)
+
+
+@scenario(size=1)
+async def test_shared_write_builds_only_the_related_documents(cluster: Cluster) -> None:
+    client = await many_services(cluster, 100)
+    with spy(Documents, "build") as build:
+        (warning,) = await patch(client, "base/", {"db": {"port": 2}})
+        assert warning.startswith("service s99 reads base/ + s99/ in env format")
+        assert build.call_count == 4
+        rejected = await client("PATCH", "/v1/config?prefix=base/", b'{"path": "/"}')
+        assert rejected.json["kind"] == "breaks_reader"
+        assert build.call_count < 12
+
+
+@scenario(size=1)
+async def test_retry_continues_a_check_and_force_skips_only_the_documents(cluster: Cluster) -> None:
+    client, leader = await many_services(cluster, 3), await cluster.wait_leader()
+    await leader.call(
+        "policy_set", t.PolicySetRequest(t.Policy(b"base/", schema='{"type": "object"}'))
+    )
+    await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"base/db/host", secret=True)))
+    original = Documents.build
+
+    async def build(*arguments: Any, **options: Any) -> Document:
+        await asyncio.sleep(0.3 * BUILD_SECONDS)
+        return await original(*arguments, **options)
+
+    with mock.patch.object(Documents, "build", build):
+        first, second = [await client("PUT", "/v1/kv/base/zone", b"eu") for _ in range(2)]
+        assert (first.status, first.json["kind"], second.status) == (429, "check_timed_out", 201)
+        (warning,) = await patch(client, "base/&force", {"zone": "us"})
+        assert warning == "cannot check whether this breaks a reader: the member is too busy"
+    with mock.patch.object(Documents, "explain", side_effect=ErrorKind.TOO_MANY_REQUESTS.error()):
+        forced = await client("PATCH", "/v1/config?prefix=s0/&force", b'{"db": {"host": "a"}}')
+        assert forced.json["kind"] == "too_many_requests"

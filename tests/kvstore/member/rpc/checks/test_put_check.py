@@ -3,6 +3,7 @@
 from kvstore import types as t
 from kvstore.documents.keys import CHECKED_PUTS_MAX, PREFIX_LEVELS_MAX
 from tests.kvstore.member.api.rest.document_writes import URL, shop
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.findings import texts
@@ -19,10 +20,8 @@ def test_warning_predicts_whether_a_format_fails() -> None:
         await client("PATCH", URL, b'{"ids": [5], "log.level": "x", "items[0]": "x"}')
         await client("PUT", "/v1/kv/whole/", b"db: {port: 5}")
         broken, formats = [], ("env", "properties")
-        for target in (
-            f"{prefix}/&format={name}" for prefix in ("shop", "whole") for name in formats
-        ):
-            await client("GET", f"/v1/config?prefix={target}")
+        for name in ("shop", "whole"):
+            await define(cluster.up[0], name, f"{name}/", formats=formats)
         for key in (
             *("shop/db.pin", "shop/db_pin", "shop/log/level", "shop/ids[0]", "shop/db"),
             *("shop/port/http", "whole/db.port", "shop/db.new", "shop/port", "shop/items[1]"),

@@ -11,13 +11,14 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.api.rest.request import RestRequest
 from kvstore.member.node.sliced_task import DeliveryQueue
-from kvstore.member.rpc.checks.reader_check import ReaderCheck
+from kvstore.member.rpc.checks.verdicts import Verdicts
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.renewal_batches import UNBATCHED_BURST, RenewalBatches
 from kvstore.member.rpc.rollouts import report_writer
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.watch.hub import WatchHub
 from tests.kvstore.member.api import rest_client
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.node.support import stall
 from tests.kvstore.member.rpc.rollouts.support import (
     ID,
@@ -302,16 +303,18 @@ async def test_batched_poll_sees_every_earlier_write(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
-async def test_change_does_not_wait_long_for_the_check_of_its_readers(cluster: Cluster) -> None:
+async def test_forced_change_does_not_wait_long_for_the_check_of_its_readers(
+    cluster: Cluster,
+) -> None:
     client = Client(await upgraded(cluster))
     await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 5}')
-    await client("GET", "/v1/config?prefix=shop/&format=json")
+    await define(cluster[0], "shop", "shop/", formats=("dotnet",))
 
     async def endless_check(*_: object) -> None:
         await asyncio.sleep(60)
 
-    with mock.patch.object(ReaderCheck, "run", endless_check):
-        (warning,) = (await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 2}')).json[
+    with mock.patch.object(Verdicts, "of", endless_check):
+        (warning,) = (await client("PATCH", "/v1/config?prefix=shop/&force", b'{"a": 2}')).json[
             "warnings"
         ]
     assert "the member is too busy" in warning
@@ -341,20 +344,6 @@ def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) 
         assert delivered == list(range(100))
 
     run_virtual(work, 10)
-
-
-@scenario(size=1)
-async def test_slow_check_returns_the_warnings_that_it_has_found(cluster: Cluster) -> None:
-    client = Client(await upgraded(cluster))
-    for name in "abcdef":
-        await client("GET", f"{DOCUMENT}&prefix={name}/")
-    with mock.patch.multiple(
-        ReaderCheck, _effect=lambda *_: asyncio.sleep(0.45, ("it breaks", False))
-    ):
-        response = await client("PATCH", "/v1/config?prefix=shop/", b'{"a": 1}')
-    *found, rest = response.json["warnings"]
-    assert [each.endswith("it breaks") for each in found] == [True] * 5
-    assert rest.startswith("1 more reader not checked")
 
 
 @scenario(size=1)

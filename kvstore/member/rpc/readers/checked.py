@@ -1,0 +1,145 @@
+"""The one list of what writes are checked for. It follows from stored keys, and never from reads.
+
+=============  ===================================================  ========================
+Reader         One for each                                         Key ranges that it reads
+=============  ===================================================  ========================
+a service      definition, format, and host with a layer of keys    ``service-definitions/``,
+                                                                    and the hosts' folders
+an instance    user, address, format and layers in a live report    the reports
+the layout     ``config/NAME/`` with keys, unless a definition has  ``config/``, ``secrets/``
+               its three layers
+=============  ===================================================  ========================
+"""
+
+from collections.abc import Collection, Mapping
+from functools import partial
+
+from kvstore import types as t
+from kvstore.changes.layout import layouts_of
+from kvstore.member.rpc.readers.definitions import DefinitionIndex
+from kvstore.member.rpc.readers.instances import InstanceReaders
+from kvstore.member.rpc.readers.layout import folders_under, has_keys_under, layout_folders
+from kvstore.member.rpc.records.rollouts import overlaps
+from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.types.definitions import HOST, Definition, host_of
+from kvstore.util.time_slicing import Budget, Sliced
+
+
+class CheckedReaders:
+    """Lists the defined services, the running instances, and the layout. It does not authorize."""
+
+    def __init__(
+        self, access: SystemAccess, definitions: DefinitionIndex, instances: InstanceReaders
+    ) -> None:
+        self._access = access
+        self._definitions = definitions
+        self._instances = instances
+
+    def may_be_read(self, key: bytes) -> bool:
+        """Return whether a key may be in the layer of a service or an instance. A hot path."""
+        return self._definitions.may_be_read(key) or self._instances.may_be_read(key)
+
+    async def under(self, prefix: bytes, written: Collection[bytes] = ()) -> list[t.ConfigReader]:
+        """List the readers of any key under a prefix, as if some more keys there were stored.
+
+        Raises:
+            KvError: The definitions or the reports cannot be read.
+        """
+        readers = []
+        if definitions := await self._definitions.under(prefix):
+            readers = await self._access.sliced(partial(self._of, definitions, prefix, written))
+        readers += await self._instances.under(prefix, [])
+        if written or any(layout_folders(self._access.store, prefix)):
+            layout = partial(self._of_layout, definitions.values(), prefix, written)
+            readers += await self._access.sliced(layout)
+        return readers
+
+    def _of(
+        self,
+        definitions: Mapping[str, Definition],
+        prefix: bytes,
+        written: Collection[bytes],
+        budget: Budget,
+    ) -> Sliced[list[t.ConfigReader]]:
+        readers: list[t.ConfigReader] = []
+        known: dict[tuple[str, bytes], set[str]] = {}
+        for name, definition in definitions.items():
+            # A shared layer concerns every host, and a host's own layer only that host.
+            is_shared = overlaps(prefix, definition.layers_on(""))
+            hosts, scope = {""} if is_shared else set(), b"" if is_shared else prefix
+            for layer in (each for each in definition.layers if HOST in each):
+                if (layer, scope) not in known:
+                    known[layer, scope] = yield from self._hosts(layer, scope, written, budget)
+                hosts |= known[layer, scope]
+            for host in sorted(hosts):
+                if budget.spent():
+                    yield
+                readers += _readers_of(name, definition, host)
+        return readers
+
+    def _hosts(
+        self, layer: str, prefix: bytes, written: Collection[bytes], budget: Budget
+    ) -> Sliced[set[str]]:
+        """Return the hosts whose own layer overlaps a prefix, and has or gets keys."""
+        store, hosts = self._access.store, set()
+        for folder in folders_under(store, layer.partition(HOST)[0].encode(), prefix):
+            if budget.spent():
+                yield
+            host = host_of(layer, folder)
+            own = layer.replace(HOST, host).encode()
+            if host and overlaps(prefix, [own]) and has_keys_under(store, own):
+                hosts.add(host)
+        for key in written:
+            if budget.spent():
+                yield
+            host = host_of(layer, key)
+            if host and key.startswith(layer.replace(HOST, host).encode()):
+                hosts.add(host)
+        return hosts
+
+    def _of_layout(
+        self,
+        definitions: Collection[Definition],
+        prefix: bytes,
+        written: Collection[bytes],
+        budget: Budget,
+    ) -> Sliced[list[t.ConfigReader]]:
+        store = self._access.store
+        lists: set[tuple[bytes, bytes, bytes]] = set()
+        filled: set[bytes] = set()
+        for key in written:
+            if budget.spent():
+                yield
+            lists.update(own := layouts_of(key))
+            filled.update(layers[0] for layers in own if key.startswith(layers[0]))
+        for folder in layout_folders(store, prefix):
+            if budget.spent():
+                yield
+            lists.update(layouts_of(folder))
+        for definition in definitions:
+            if budget.spent():
+                yield
+            defined = set(definition.layers_on(""))
+            lists -= {it for each in defined for it in layouts_of(each) if defined.issuperset(it)}
+        readers = []
+        for layers in sorted(lists):
+            if budget.spent():
+                yield
+            if layers[0] in filled or has_keys_under(store, layers[0]):
+                readers.append(t.ConfigReader(prefixes=list(layers), is_layout=True))
+        return readers
+
+
+def _readers_of(name: str, definition: Definition, host: str) -> list[t.ConfigReader]:
+    layers, optional = definition.layers_on(host), definition.optional_on(host)
+    return [
+        t.ConfigReader(
+            prefixes=layers,
+            format=format_name,
+            required=not optional,
+            service=name,
+            optional=optional,
+            env_separator=definition.separator_of(format_name),
+        )
+        for format_name in definition.formats
+    ]
