@@ -31,8 +31,12 @@ def read_findings(
 
 
 def unaccepted(findings: Sequence[Finding], accepted: Collection[str]) -> list[Finding]:
-    """Return the findings that are accepted neither by ID nor by kind."""
-    return [each for each in findings if not _is_accepted(each, accepted)]
+    """Return the findings that stop a step, and are accepted neither by ID nor by kind."""
+    return [each for each in findings if _is_blocking(each) and not _is_accepted(each, accepted)]
+
+
+def _is_blocking(finding: Finding) -> bool:
+    return isinstance(finding.result, Unchecked) or finding.result.is_blocking
 
 
 def _is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
@@ -59,7 +63,7 @@ def write_findings(findings: Sequence[Finding], accepted: Collection[str] = ()) 
         print(f"Before you {_action([step])}:")
         for each in group:
             note = " (accepted)" if _is_accepted(each, accepted) else ""
-            print(f"- {each.id}{note}")
+            print(f"- {each.id}{note if _is_blocking(each) else ' (optional)'}")
             match each.result:
                 case Affected(_, problem, advice, ""):
                     print(f"  {problem}\n  {advice}.")

@@ -23,7 +23,7 @@ from kvstore.health.rollout_checks import check_rollouts
 from kvstore.health.setup_warnings import setup_warnings
 from kvstore.tools.common.readable import readable_ranges
 from kvstore.tools.doctor.auth_service_checks import check_auth_services
-from kvstore.tools.doctor.document_checks import check_documents, check_readers
+from kvstore.tools.doctor.document_checks import check_definitions, check_documents, check_readers
 from kvstore.tools.doctor.marker_checks import check_markers
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports, with_rejections
 from kvstore.tools.doctor.probe import (
@@ -36,7 +36,7 @@ from kvstore.tools.doctor.service_checks import check_service_health, check_serv
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
 from kvstore.types.prefixes import SERVICES_TEXT
-from kvstore.types.readers import ConfigReader, ConfigReadersRequest
+from kvstore.types.readers import ConfigReadersRequest
 from kvstore.util.durations import format_duration
 from kvstore.version import KVSTORE_VERSION
 
@@ -151,7 +151,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     status = _rollout_status(client, urls, skipped) if urls else None
     findings += _service_findings(client, urls, skipped) if urls else []
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
-    findings += check_readers(_readers(client, urls, skipped) if urls else [], health.unix_seconds)
+    findings += _reader_findings(client, urls, health.unix_seconds, skipped) if urls else []
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     if status is not None:
@@ -222,12 +222,17 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
     return findings
 
 
-def _readers(client: Client, urls: list[str], skipped: list[str]) -> list[ConfigReader]:
-    """List the readers of all documents, if possible."""
-    readers: list[ConfigReader] = []
+def _reader_findings(
+    client: Client, urls: list[str], unix_seconds: float, skipped: list[str]
+) -> list[Problem]:
+    """Check the readers of all documents, if possible."""
+    findings: list[Problem] = []
     with client.clone(urls) as connected, _skipping("readers", skipped):
         readers = connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
-    return readers
+        findings += check_readers(readers, unix_seconds)
+        with _skipping("the readers' definitions", skipped):
+            findings += check_definitions(Store(connected.transport), readers)
+    return findings
 
 
 def _rollout_status(

@@ -7,6 +7,7 @@ from kvstore.client import Client, Store
 from kvstore.documents.keys import possible_prefixes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.models import Problem, warning
+from kvstore.tools.undefined_readers import find_undefined
 from kvstore.types import SYSTEM_PREFIX, CheckRequest, SearchPlace, calls
 from kvstore.types.readers import FAILING_SECONDS, ConfigReader
 from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
@@ -67,6 +68,22 @@ def check_readers(readers: Sequence[ConfigReader], unix_seconds: float) -> Itera
         "restore the keys.",
         command=f"kvstore readers {command(failing[0].prefixes[0])}",
         runbook="docs/runbooks/rollouts.md#kvstoredocumentunreadable",
+    )
+
+
+def check_definitions(store: Store, readers: Sequence[ConfigReader]) -> Iterator[Problem]:
+    """Give the commands that define the services whose readers writes are not checked for."""
+    if not (undefined := find_undefined(store, readers)):
+        return
+    documents = [" + ".join(map(escape_bytes, each.layers)) for each in undefined]
+    yield Problem(
+        id="readers-undefined",
+        severity="info",
+        title=f"Writes are not checked for the readers of {counted(len(undefined), 'document')}",
+        advice=f"No service definition covers {some_of(documents)}. Define each one that a service "
+        "reads. To hide a reader that is gone, run 'kvstore readers PREFIX --forget ADDRESS'.",
+        command=" && ".join(each.command for each in undefined[:SHOWN_MAX]),
+        runbook="docs/reference/documents.md#readers",
     )
 
 

@@ -24,12 +24,14 @@ class Affected(NamedTuple):
         subject: Distinguishes the items of one kind; empty if there can be only one.
         advice: How to fix it, without a final period.
         command: The shell command that does so, or empty if no command can.
+        is_blocking: Whether ``--before`` fails until it is fixed or accepted.
     """
 
     subject: str
     problem: str
     advice: str
     command: str = ""
+    is_blocking: bool = True
 
 
 class Unchecked(NamedTuple):

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.cluster_checks import OLDEST_VERSIONS, state_formats
-from kvstore.tools.upgrade import bare_sections
+from kvstore.tools.upgrade import bare_sections, undefined_services
 from kvstore.tools.upgrade.cluster import Cluster, is_current
 from kvstore.tools.upgrade.findings import Finding, Result, Step, Unchecked
 from kvstore.util.quoting import escape_text
@@ -13,7 +13,10 @@ from kvstore.util.quoting import escape_text
 type Check = Callable[[Cluster], Iterator[Result]]
 
 CHECKS: Final[dict[Step, dict[str, Check]]] = {step: {} for step in Step} | {
-    Step.MEMBERS: {"bare-section": bare_sections.documents_of_readers},
+    Step.MEMBERS: {
+        "bare-section": bare_sections.documents_of_readers,
+        "undefined-service": undefined_services.readers_without_definitions,
+    },
     Step.PROGRAMS: {"bare-section": bare_sections.documents_of_instances},
 }
 """Each step's checks, by kind. A kind, such as ``empty-layer``, begins the ID of each finding.

@@ -1,0 +1,65 @@
+"""``upgrade status`` and ``doctor`` give the commands that define the observed readers."""
+
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.cli.admin.upgrade_findings import unaccepted
+from kvstore.health.models import MemberHealth
+from kvstore.tools.doctor.document_checks import check_definitions
+from kvstore.tools.undefined_readers import find_undefined
+from kvstore.tools.upgrade import undefined_services
+from kvstore.tools.upgrade.cluster import Cluster
+from kvstore.tools.upgrade.findings import Step
+from kvstore.tools.upgrade.review import review
+from kvstore.version import PREVIOUS_VERSION
+
+MEMBER = MemberHealth(
+    id="1", name="n1", reachable=True, version=PREVIOUS_VERSION, leader="1", state_format=9
+)
+
+
+def findings(site):
+    listed = review(Cluster(site.client, [MEMBER]), [Step.MEMBERS])
+    return [each for each in listed if each.kind == "undefined-service"]
+
+
+def test_command_covers_the_reader_which_blocks_only_for_a_day(site):
+    site.db.apply("config/shop/", {"port": 80})
+    for name in ("json", "env"):
+        site.rest("GET", f"/v1/config?prefix=config/shop/&format={name}")
+    (finding,) = findings(site)
+    add = "service add shop --prefix config/shop/ --format env --format json"
+    assert (finding.id, finding.result.command) == (
+        "undefined-service:config/shop/",
+        f"kvstore {add}",
+    )
+    assert unaccepted([finding], []) == [finding]
+    with mock.patch.object(undefined_services, "RECENT_SECONDS", -60):
+        assert (len(old := findings(site)), unaccepted(old, [])) == (1, [])
+    assert f"kvstore {add}" in site.cli("doctor")
+    site.cli(add)
+    assert findings(site) == []
+
+
+@pytest.mark.parametrize(
+    ("layers", "format_name", "arguments"),
+    [
+        ("config/shop/", "json", ""),
+        ("config/shop/ hosts/a/", "json", ""),
+        ("config/shop/ hosts/a/", "", ""),
+        ("config/shop/ (hidden)", "json", ""),
+        ("config/shop/ hosts/a/", "env", "shop --format env"),
+        ("hosts/a/ config/shop/", "", "shop-2 --prefix hosts/a/ --prefix config/shop/"),
+        ("config/base/ my/app/", "", "app --prefix config/base/ --prefix my/app/"),
+    ],
+)
+def test_definition_covers_its_layers_in_order_and_its_formats(
+    site, layers, format_name, arguments
+):
+    site.define("shop", "config/shop/", "hosts/{host}/")
+    readers = [t.ConfigReader(prefixes=layers.encode().split(), format=format_name)]
+    expected = [f"kvstore service add {arguments}"] if arguments else []
+    assert [each.command for each in find_undefined(site.db, readers)] == expected
+    assert [each.command for each in check_definitions(site.db, readers)] == expected
