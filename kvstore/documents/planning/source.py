@@ -32,6 +32,7 @@ class SourceKeys(NamedTuple):
         modes: The permissions of each key's file, by key without the prefix, if they are known.
         stamp: The stamp of an export to standard output, unless it is in Git.
         history: The commits that lead to the files, if they are in Git.
+        history_error: Why Git cannot read those commits, if it cannot.
         untouched: The keys, without the prefix, that are neither written nor pruned.
         removed: The keys, without the prefix, that it deletes by name, even if they are secret.
         names_all_keys: Whether the files themselves name the empty prefix.
@@ -56,6 +57,7 @@ class SourceKeys(NamedTuple):
     modes: Mapping[bytes, int] = frozendict()
     stamp: Stamp | None = None
     history: SourceHistory | None = None
+    history_error: str = ""
     untouched: Collection[bytes] = ()
     removed: Collection[bytes] = ()
     names_all_keys: bool = False

@@ -14,7 +14,14 @@ from typing import Final, NamedTuple
 from kvstore.changes.folders.tree import is_key_file
 from kvstore.documents.file_names import printable
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.git import LINK, SUBMODULE, GitError, IndexEntry, Repository
+from kvstore.tools.gitops.git import (
+    LINK,
+    SUBMODULE,
+    GitError,
+    IndexEntry,
+    NoHistoryError,
+    Repository,
+)
 
 _OVERRIDES: Final = (
     *("-c", "core.sparseCheckout=false"),
@@ -72,7 +79,7 @@ class Commit(NamedTuple):
         name = f"{branch}^{{commit}}"
         commit = repository.run("rev-parse", "--quiet", "--verify", name, may_find_nothing=True)
         if not commit:
-            raise GitError(f"there is no branch or commit {branch}")
+            raise NoHistoryError(f"there is no branch or commit {branch}")
         # Follow the links that lead to the repository. Links inside it belong to the commit.
         path = resolved
         for parent in reversed(location.absolute().parents):

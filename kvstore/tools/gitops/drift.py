@@ -3,6 +3,8 @@
 Only evidence counts. A version is *unseen* if it is not in an export's baseline, is newer than an
 export's stamp, or comes from a commit that a full clone lacks. The plan is then rejected. An
 emergency fix is kept instead, while the source still has the value that the fix replaced.
+
+If Git fails, the evidence exists but cannot be read, so that rejects the plan too.
 """
 
 from collections.abc import Sequence
@@ -35,14 +37,24 @@ class Drift(NamedTuple):
         notices: One for each key.
         stale_keys: The keys whose versions the source has not seen.
         fixes: The keys whose emergency fixes must be kept.
+        is_unknown: Whether Git has failed, so that any change may undo an unseen version.
     """
 
     notices: Sequence[t.Notice] = ()
     stale_keys: Sequence[bytes] = ()
     fixes: Sequence[bytes] = ()
+    is_unknown: bool = False
 
     def problem(self, source: SourceKeys, label: str) -> str:
-        """Name the stale keys, and the fix."""
+        """Name the stale keys, and the fix. Return an empty string if the plan may be made."""
+        if self.is_unknown:
+            return (
+                f"Git cannot tell whether {label} is out of date ({source.history_error}). Correct "
+                "that (a partial clone needs its remote, or clone without --filter), or pass "
+                "--force to overwrite any later changes"
+            )
+        if not self.stale_keys:
+            return ""
         problem = (
             f"after {label} was exported. Export it again (with --reveal to update a secret, or "
             "--prune to remove a deleted key) and repeat any edits to these keys, or"
@@ -92,8 +104,15 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
             notices.append(undone_notice(change, when, version))
     if rest := len(added) - len(histories):
         notices.append(unchecked_notice(rest))
+    # An export's baseline is evidence of its own.
+    is_unknown = bool(changes and source.history_error and not source.baseline)
+    if is_unknown and force:
+        text = f"not checking for later commits ({source.history_error})"
+        notices.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
     unique = {each.text: each for each in notices}.values()
-    return Drift([*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)])
+    return Drift(
+        [*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)], is_unknown and not force
+    )
 
 
 def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:

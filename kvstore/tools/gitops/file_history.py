@@ -14,7 +14,7 @@ from kvstore.documents.file_names import key_of
 from kvstore.documents.parsing.key_file import read_document
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.commits import Commit
-from kvstore.tools.gitops.git import LINK, SUBMODULE, GitError, records
+from kvstore.tools.gitops.git import LINK, SUBMODULE, records
 
 _HASH: Final = re.compile(r"[0-9a-f]{7,64}")
 _REFLOG_MAX: Final = 100
@@ -59,6 +59,9 @@ class _Successors(NamedTuple):
 class FileHistory:
     """The commits that lead to a folder or file. Git runs only when a question needs it.
 
+    Each question raises ``GitError`` if Git fails, as it does when a partial clone cannot fetch an
+    old file. A failure is no evidence either way.
+
     Args:
         commit: The source's commit.
         parse: For a single file, returns the values of one of its versions.
@@ -79,10 +82,9 @@ class FileHistory:
 
     def has_commit(self, commit: str) -> bool | None:
         """Check whether a commit leads to the source. None means that there is no evidence."""
-        with suppress(GitError):
-            if _HASH.fullmatch(commit):
-                return self._contained(commit) or (None if self._is_shallow else False)
-        return None
+        if not _HASH.fullmatch(commit):
+            return None
+        return self._contained(commit) or (None if self._is_shallow else False)
 
     def had_value(
         self, name: bytes, value: bytes | None, *, after_commit: str = "", since_seconds: int = 0
@@ -95,36 +97,31 @@ class FileHistory:
             after_commit: Ignore this commit and its ancestors.
             since_seconds: Ignore the commits from before this Unix time.
         """
-        try:
-            edits = self._edits_of(name)
-            if not self._edits or any(each.is_indirect for each in edits):
-                return None
-            earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
-            return any(
-                self._sets(each, name, value)
-                for each in edits
-                if each.seconds >= since_seconds and each.commit not in earlier
-            )
-        except GitError:
+        edits = self._edits_of(name)
+        if not self._edits or any(each.is_indirect for each in edits):
             return None
+        earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
+        return any(
+            self._sets(each, name, value)
+            for each in edits
+            if each.seconds >= since_seconds and each.commit not in earlier
+        )
 
     def has_removed(self, name: bytes, *, after_commit: str = "", since_seconds: int = 0) -> bool:
         """Check whether a key that the source lacks was removed. The limits are ``had_value``'s.
 
         A removal that is not committed yet counts too.
         """
-        with suppress(GitError):
-            edits = [each for each in self._edits_of(name) if not each.is_indirect]
-            if any(name in self._current_values(path) for path in {each.path for each in edits}):
-                return True
-            earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
-            # The merge of an old branch repeats the removals that the branch had not seen.
-            return any(
-                self._sets(each, name, None)
-                for each in edits
-                if each.seconds >= since_seconds and not (each.is_merge or each.commit in earlier)
-            )
-        return False
+        edits = [each for each in self._edits_of(name) if not each.is_indirect]
+        if any(name in self._current_values(path) for path in {each.path for each in edits}):
+            return True
+        earlier = self._commits_of(after_commit) if self.has_commit(after_commit) else ()
+        # The merge of an old branch repeats the removals that the branch had not seen.
+        return any(
+            self._sets(each, name, None)
+            for each in edits
+            if each.seconds >= since_seconds and not (each.is_merge or each.commit in earlier)
+        )
 
     def has_replaced(self, commit: str, name: bytes) -> bool:
         """Check whether the source replaces a key's value from a commit that does not lead to it.
@@ -132,11 +129,9 @@ class FileHistory:
         It does if its branch had the commit, as before an amendment, or if it has taken a key's
         later value from that commit's successors, as by squashing them.
         """
-        with suppress(GitError):
-            is_rewritten, fork, later = self._successors(commit)
-            values = self._values_from(later, name)
-            return is_rewritten or any(self.had_value(name, it, after_commit=fork) for it in values)
-        return False
+        is_rewritten, fork, later = self._successors(commit)
+        values = self._values_from(later, name)
+        return is_rewritten or any(self.had_value(name, it, after_commit=fork) for it in values)
 
     def _read_successors(self, commit: str) -> _Successors:
         own, full = self._commit.id, self._resolve(commit)
@@ -163,6 +158,9 @@ class FileHistory:
         return self._values_in(path, blob)
 
     def _sets(self, edit: _Edit, name: bytes, value: bytes | None) -> bool:
+        if value is None and self._key_of(edit.path) is not None:
+            # The removal of a key's own file shows without its content, which a clone may lack.
+            return not edit.new_blob
         new = self._values_in(edit.path, edit.new_blob).get(name)
         if new == self._values_in(edit.path, edit.old_blob).get(name):
             return False
@@ -263,7 +261,9 @@ class FileHistory:
 
     def _resolve(self, name: str) -> str:
         options = ("--quiet", "--verify", f"{name}^{{commit}}")
-        return self._git.run("rev-parse", *options, may_find_nothing=True).strip()
+        # A partial clone would ask its remote for a commit that it lacks.
+        local = {"GIT_NO_LAZY_FETCH": "1"}
+        return self._git.run("rev-parse", *options, variables=local, may_find_nothing=True).strip()
 
     def _read_commits(self, tip: str) -> frozenset[str]:
         return frozenset(self._git.run("rev-list", tip, "--").split())

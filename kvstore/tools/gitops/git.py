@@ -23,6 +23,10 @@ class GitError(KvstoreError):
     """Git is not installed, or a Git command failed."""
 
 
+class NoHistoryError(GitError):
+    """Git is not installed, or the repository has no such commit. Nothing is broken."""
+
+
 class IndexEntry(NamedTuple):
     """A tracked file, link or submodule.
 
@@ -142,7 +146,8 @@ def _git(
     except subprocess.TimeoutExpired as error:
         raise GitError(f"git timed out after {GIT_SECONDS:.0f} s") from error
     except OSError as error:
-        raise GitError(f"git cannot be run: {error}") from error
+        kind = NoHistoryError if isinstance(error, FileNotFoundError) else GitError
+        raise kind(f"git cannot be run: {error}") from error
     if result.returncode and not (may_find_nothing and result.returncode == 1):
         message = " ".join(result.stderr.decode(errors="backslashreplace").split())
         raise GitError(f"git: {message or result.returncode}")

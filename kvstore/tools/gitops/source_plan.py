@@ -25,6 +25,7 @@ from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
 from kvstore.tools.gitops.baseline import read_header, write_baseline
 from kvstore.tools.gitops.drift import Drift, find_drift
+from kvstore.tools.gitops.git import GitError
 from kvstore.tools.gitops.removed_layers import removed_from_layers
 from kvstore.tools.gitops.removed_secrets import removed_secrets
 from kvstore.types.prefixes import check_all_keys
@@ -54,8 +55,8 @@ class SourcePlan(NamedTuple):
     drift: Drift
 
     def staleness(self) -> str:
-        """Describe the versions that the source has not seen, if there are any."""
-        return self.drift.problem(self.source, str(self.location)) if self.drift.stale_keys else ""
+        """Describe the versions that the source has not seen, or why they are unknown."""
+        return self.drift.problem(self.source, str(self.location))
 
     def check(self) -> None:
         """Raise a ``StaleSourceError`` or a ``RejectedError`` if the plan must not be made."""
@@ -119,6 +120,18 @@ def plan_source(
         ConfigError: The source cannot be stored.
         KvError: The prefix cannot be read, or is empty without ``--all``.
     """
+    try:
+        return _plan(store, source, location, settings, retry)
+    except GitError as error:
+        if source.history is None:
+            raise
+        unreadable = source._replace(history=None, history_error=str(error))
+    return _plan(store, unreadable, location, settings, retry)
+
+
+def _plan(
+    store: Store, source: SourceKeys, location: Path, settings: t.ChangeRequest, retry: Retry | None
+) -> SourcePlan:
     request = _request(source, settings)
     preview, rejection = _dry_run(store, request, retry)
     missing = [each.key for each in preview.changes if each.change == "deleted"]

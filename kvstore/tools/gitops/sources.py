@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,7 +18,7 @@ from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.commits import Commit
 from kvstore.tools.gitops.directory import KeyFolder, Scan
 from kvstore.tools.gitops.file_history import FileHistory
-from kvstore.tools.gitops.git import GitError, Repository
+from kvstore.tools.gitops.git import GitError, NoHistoryError, Repository
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.util.quoting import some_of
 
@@ -149,13 +149,16 @@ def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> So
     keys = snapshot.keys(location, options)
     with _reading(snapshot.label):
         keys = keys._replace(baseline=read_baseline(location))
-    with suppress(GitError):
+    try:
         commit = Commit.find(location, HEAD)
         if commit.is_tracked():
             keys = keys._replace(history=_history(commit, snapshot, location, options))
             if commit.is_modified():
                 return keys._replace(commit=commit.id + DIRTY)
             return keys._replace(commit=commit.id, subject=commit.subject)
+    except GitError as error:
+        if not isinstance(error, NoHistoryError) and snapshot.work_tree.is_in_repository():
+            return keys._replace(history=None, history_error=str(error))
     if (
         isinstance(snapshot.content, bytes)
         and not snapshot.work_tree.is_in_unreadable_repository()

@@ -76,6 +76,10 @@ class WorkTree:
                 ignored |= {path for path, name in pairs if name in matches}
         return ignored
 
+    def is_in_repository(self) -> bool:
+        """Check whether the root is in a repository, even one that Git cannot read."""
+        return self._repository(self.root) is not None or self.is_in_unreadable_repository()
+
     def is_in_unreadable_repository(self) -> bool:
         """Check whether the root is in a repository that Git cannot read, or Git is missing."""
         return self._repository(self.root) is None and bool(self.warnings)

@@ -276,6 +276,32 @@ def test_clone_without_evidence_overwrites(db, first, monkeypatch):
     assert (first.apply()[0], stored(db)["rps"]) == (0, "100")
 
 
+def test_partial_clone_without_its_remote_does_not_undo_a_commit(db, first):
+    git(first.top, "config", "uploadpack.allowFilter", "true")
+    first.apply(mode="one", rps=200)
+    job = first.clone("--filter=blob:none")
+    git(job.top, "remote", "set-url", "origin", str(job.top / "unreachable"))
+    first.apply(mode="one", rps=50)
+    code, err = job.apply()
+    assert (code, stored(db)["rps"]) == (1, "50")
+    assert "a partial clone needs its remote" in err
+    code, err = job.apply("--force")
+    assert (code, stored(db)["rps"]) == (0, "200")
+    assert "not checking for later commits" in err
+    assert job.apply(mode="two") == (0, "")
+
+
+def test_clone_of_another_user_changes_nothing_until_git_may_read_it(db, first, monkeypatch):
+    first.commit(mode="two", rps=100)
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
+    code, err = first.apply()
+    assert (code, stored(db)["mode"]) == (1, "one")
+    assert "git config --global --add safe.directory" in err
+    assert b"two" in first.command("diff")[1]
+    assert first.apply("--force")[0] == 0
+    assert first.apply()[0] == 0
+
+
 def test_deliberate_rollback_passes(db, first):
     first.apply(mode="one", rps=50)
     assert (first.apply("--branch=HEAD~1"), stored(db)["rps"]) == ((0, ""), "100")
