@@ -42,8 +42,7 @@ async def check_stamp(
     notices = []
     if (rest := sum(each.before is None for each in plan.changes) - LOOKUPS_MAX) > 0:
         notices.append(unchecked_deletions(rest))
-    replaced = _replaced_versions(send, plan, stamp.revision)
-    stale = [key async for key, version in replaced if not stamp.has_seen(version)]
+    stale = [key async for key in _stale_keys(send, plan, stamp)]
     if not stale:
         return notices, None
     problem = f"{some_keys(sorted(stale))} changed after this file was exported"
@@ -54,7 +53,7 @@ async def check_stamp(
         ErrorKind.KEYS_CHANGED,
         f"{problem}. Nothing was written; export it again and repeat any edits, or, to "
         f"overwrite the changes, {how_to_force(request)}. If the file is the desired "
-        "state, remove its '# stamp' line",
+        "state, remove its '# stamp' lines",
     )
 
 
@@ -64,13 +63,14 @@ def unchecked_deletions(count: int) -> t.Notice:
     return t.Notice.info(t.NoticeKind.UNCHECKED, text)
 
 
-async def _replaced_versions(
-    send: Send, plan: Plan, after: int
-) -> AsyncIterator[tuple[bytes, t.KeyVersion]]:
-    """Yield the version that each change undoes. For an added key, that is a later deletion."""
+async def _stale_keys(send: Send, plan: Plan, stamp: Stamp) -> AsyncIterator[bytes]:
+    """Yield the keys whose changes undo an unseen version. For an added key, that is a deletion."""
     for each in plan.changes:
-        if isinstance(each.before, t.KeyVersion) and can_undo(each):
-            yield each.key, each.before
-    for key in [each.key for each in plan.changes if each.before is None][:LOOKUPS_MAX]:
-        if versions := await read_versions(send, key, after):
-            yield key, versions[-1]
+        before = each.before
+        if isinstance(before, t.KeyVersion) and can_undo(each) and not stamp.has_seen(before):
+            yield each.key
+    for position, key in enumerate(each.key for each in plan.changes if each.before is None):
+        versions = await read_versions(send, key, stamp.revision) if position < LOOKUPS_MAX else []
+        is_stale = not stamp.has_seen(versions[-1]) if versions else stamp.had_key(key)
+        if is_stale:
+            yield key

@@ -165,7 +165,8 @@ def _print(store: Store, keys: _Keys, form: str, *, reveal: bool) -> None:
         text = write_document(with_masks(keys.document, keys.secrets, {}))
     # A file that is stored whole is printed as it is, and may not allow comments.
     if keys.is_current and text != keys.document.values.get(b""):
-        text += new_stamp(store, keys.document.prefix, keys.listing.revision).comment()
+        document, revision = keys.document, keys.listing.revision
+        text += new_stamp(store, document.prefix, revision, document.values).comment()
     sys.stdout.buffer.write(text)
 
 

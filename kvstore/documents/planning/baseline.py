@@ -2,9 +2,11 @@
 
 The rule for stamps is here, and ``apply``, uploads and the console all use it. A stamp counts only
 for the prefix and the cluster of its export (``is_origin``). A plan is stale if one of its changes
-can undo a version (``can_undo``) that the export has not seen (``Stamp.has_seen``).
+can undo a version (``can_undo``) that the export has not seen (``Stamp.has_seen``). A compaction
+removes deletions, so a stamp also lists the keys that its export had (``Stamp.had_key``).
 """
 
+import base64
 import hashlib
 import json
 import re
@@ -25,6 +27,8 @@ _STAMP: Final = re.compile(
     rf'^# stamp ({STAMP_ID}\w{{1,32}}): (".*") at revision (\d{{1,19}}) of cluster ([0-9a-f]+)\s*$',
     re.MULTILINE,
 )
+_STAMP_KEYS: Final = re.compile(r"^# stamp keys ([0-9A-Za-z+/]+)\s*$", re.MULTILINE)
+_KEY_HASH_CHARACTERS: Final = 8
 
 
 class Baseline(msgspec.Struct):
@@ -81,12 +85,14 @@ class Stamp(NamedTuple):
 
     Attributes:
         id: Unique to the export. The versions that are applied from it record this as their commit.
+        key_hashes: A short hash of each exported key.
     """
 
     id: str
     prefix: bytes
     revision: int
     cluster_id: int
+    key_hashes: frozenset[str] = frozenset()
 
     @classmethod
     def find(cls, content: bytes | str) -> Stamp | None:
@@ -95,18 +101,32 @@ class Stamp(NamedTuple):
             text = content if isinstance(content, str) else decode_text(content, "the file")
             if match := _STAMP.search(text):
                 prefix = json.loads(match[2]).encode(errors="surrogateescape")
-                return cls(match[1], prefix, int(match[3]), int(match[4], 16))
+                listed = _STAMP_KEYS.search(text)
+                hashes = frozenset(
+                    re.findall("." * _KEY_HASH_CHARACTERS, listed[1] if listed else "")
+                )
+                return cls(match[1], prefix, int(match[3]), int(match[4], 16), hashes)
         return None
 
     def has_seen(self, version: KeyVersion) -> bool:
         """Check whether a version was exported, or came from the stamped file."""
         return version.revision <= self.revision or version.commit == self.id
 
+    def had_key(self, key: bytes) -> bool:
+        """Check whether a key was exported. If it is missing now, it has been deleted since."""
+        return key_hash(key) in self.key_hashes
+
     def comment(self) -> bytes:
-        """Return the line that ends the export."""
+        """Return the lines that end the export."""
         prefix = json.dumps(self.prefix.decode(errors="surrogateescape"))
         origin = f"{prefix} at revision {self.revision} of cluster {self.cluster_id:x}"
-        return f"# stamp {self.id}: {origin}\n".encode()
+        keys = f"# stamp keys {''.join(sorted(self.key_hashes))}\n" if self.key_hashes else ""
+        return f"{keys}# stamp {self.id}: {origin}\n".encode()
+
+
+def key_hash(key: bytes) -> str:
+    """Return the characters that stand for a key in a stamp."""
+    return base64.b64encode(hashlib.sha256(key).digest()).decode()[:_KEY_HASH_CHARACTERS]
 
 
 def is_origin(evidence: Baseline | Stamp, prefix: bytes, cluster_id: int) -> bool:

@@ -170,7 +170,10 @@ def _unseen(
     """Say when a version was written, if there is proof that the source has not seen it."""
     if (history := source.history) is None:
         # etcd does not record which versions came from a stamped file.
-        return "after the export" if source.baseline or (source.stamp and version) else ""
+        is_after_stamp = source.stamp is not None and (
+            version is not None or (change.before is None and source.stamp.had_key(change.key))
+        )
+        return "after the export" if source.baseline or is_after_stamp else ""
     if version is None or not change.changes_value:
         return ""
     commit, name = version.commit.removesuffix(DIRTY), change.key.removeprefix(source.prefix)

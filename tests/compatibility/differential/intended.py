@@ -26,6 +26,11 @@ INTENDED: Final[list[Intended]] = [
         r"&format=(json|yaml)$",
         "A bare 'db:' hides no section. The changelog lists this break.",
     ),
+    Intended(
+        r"^kvstore export \S+ -( |$)",
+        "The stamp has a second comment line, which lists the keys.",
+        added=r"# stamp keys .*\n",
+    ),
     Intended(r"^PUT /v1/service-definitions/", "The route is new."),
     Intended(
         r"^kvstore team add ",

@@ -424,7 +424,7 @@ def test_import_of_a_stamped_export_undoes_later_changes_only_if_forced(
     page: Page, db: Store
 ) -> None:
     db.put("bulk/a", "1")
-    stamp = new_stamp(db, b"bulk/", db.put("bulk/b", "1")).comment()
+    stamp = new_stamp(db, b"bulk/", db.put("bulk/b", "1"), [b"a", b"b"]).comment()
     open_action(page, "import")
     for value in (b"2", b"3"):
         choose_file(page, "bulk.yaml", b"a: '%b'\nb: '1'\n%b" % (value, stamp))

@@ -105,7 +105,28 @@ STAMP = Rule(
 )
 
 
-@rows(STAMP)
+def compact_a_deletion(site):
+    """Write two exports that add a key, of which one lacks a compacted deletion."""
+    Path("deleted.yaml").write_text("debug: verbose\n" + export(site))
+    site.db.delete("shop/zone")
+    Path("fresh.yaml").write_text("debug: verbose\n" + export(site))
+    site.cli(f"compaction {site.db.put('other', '1')}")
+
+
+COMPACTED = Rule(
+    name="stamped export after a compaction",
+    given=STORED,
+    prepare=compact_a_deletion,
+    ways=STAMP.ways,
+    outcomes=[
+        Rejected("deleted", ["deleted"], "(?<!, )shop/zone changed after", kind="keys_changed"),
+        Done("new key", ["fresh"], {"shop/debug": "verbose"}),
+        Done("forced", ["deleted", True], {"shop/debug": "verbose", "shop/zone": "west"}),
+    ],
+)
+
+
+@rows(STAMP, COMPACTED)
 def test_rule(row, site):
     row.check(site)
 
