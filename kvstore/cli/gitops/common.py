@@ -54,6 +54,11 @@ def source_options[F: Callable[..., Any]](command: F, *, required: bool = True) 
             "--profile", default="", help="The Spring profile, if the file has several documents."
         ),
         click.option(
+            "--encoding",
+            default="",
+            help="The encoding of a single file, such as iso-8859-1.  [default: utf-8]",
+        ),
+        click.option(
             "--branch",
             default="",
             help="Read DIR from this Git branch or commit, such as origin/main.",
@@ -63,10 +68,14 @@ def source_options[F: Callable[..., Any]](command: F, *, required: bool = True) 
 
 
 def read_options(options: Mapping[str, Any]) -> ReadOptions:
-    """Return the values of ``--prefix``, ``--all``, ``--format`` and ``--profile``."""
+    """Return the values of the options that say how to read a source, such as ``--format``."""
     prefix = None if options["prefix"] is None else encoded(options["prefix"])
     return ReadOptions(
-        prefix, options["file_format"] or "", options["profile"], options["all_keys"]
+        prefix,
+        options["file_format"] or "",
+        options["profile"],
+        options["all_keys"],
+        options["encoding"],
     )
 
 

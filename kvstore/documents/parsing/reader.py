@@ -31,7 +31,7 @@ from kvstore.errors import ConfigError
 from kvstore.types import FILE_FORMATS
 from kvstore.util.prefixes import common_folder
 from kvstore.util.quoting import escape_bytes
-from kvstore.util.text_encoding import decode_text
+from kvstore.util.text_encoding import TextError, decode_text
 from kvstore.util.yaml_reader import YamlError, yaml_events
 lazy from kvstore.documents.parsing.flat import read_env, read_properties
 lazy from kvstore.documents.parsing.ini import read_ini
@@ -207,7 +207,11 @@ def format_of(name: str) -> str:
 
 
 def _decode(data: bytes, source: str, file_format: str) -> str:
-    text = decode_text(data, source)
+    try:
+        text = decode_text(data, source)
+    except TextError as error:
+        advice = "or name its encoding with --encoding (in REST, the charset of its Content-Type)"
+        raise TextError(f"{error}, {advice}") from None
     if file_format == "env" and text.endswith("\n") and not text.endswith("\r\n"):
         # Its lines end with LF, so a carriage return is part of a value, as for a shell.
         return text

@@ -21,6 +21,7 @@ from kvstore.tools.gitops.file_history import FileHistory
 from kvstore.tools.gitops.git import GitError, NoHistoryError, Repository
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.util.quoting import some_of
+from kvstore.util.text_encoding import to_utf8
 
 HEAD: Final = "HEAD"
 
@@ -33,12 +34,14 @@ class ReadOptions(NamedTuple):
         file_format: The format of a single file.
         profile: The Spring profile to read from a single file.
         all_keys: Use the empty prefix if the source names none.
+        encoding: The character encoding of a single file.
     """
 
     prefix: bytes | None = None
     file_format: str = ""
     profile: str = ""
     all_keys: bool = False
+    encoding: str = ""
 
 
 DEFAULTS: Final = ReadOptions()
@@ -87,11 +90,11 @@ class _Snapshot(NamedTuple):
         return keys._replace(names_all_keys=is_own_prefix and not keys.prefix)
 
     def _keys(self, location: Path, options: ReadOptions) -> SourceKeys:
-        prefix, file_format, profile, _ = options
+        prefix, file_format, profile, _, encoding = options
         if isinstance(self.content, bytes):
             try:
                 file = read_file(
-                    self.content,
+                    to_utf8(self.content, self.label, encoding),
                     location.name,
                     prefix=prefix,
                     file_format=file_format,
@@ -113,9 +116,13 @@ class _Snapshot(NamedTuple):
                 quoted=file.quoted,
                 split_file=str(location) if file.has_types else "",
             )
-        if file_format or profile:
-            option = "--format" if file_format else "--profile"
-            raise ConfigError(f"{option} applies to a single file, but {self.label} is a folder")
+        for flag, value in (
+            ("--format", file_format),
+            ("--profile", profile),
+            ("--encoding", encoding),
+        ):
+            if value:
+                raise ConfigError(f"{flag} applies to a single file, but {self.label} is a folder")
         scan = self.content
         document = read_tree(scan.files, self.label, prefix)
         names = keys_of(path for path in scan.files if path != SETTINGS)
@@ -162,7 +169,7 @@ def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> So
     if (
         isinstance(snapshot.content, bytes)
         and not snapshot.work_tree.is_in_unreadable_repository()
-        and (stamp := Stamp.find(snapshot.content))
+        and (stamp := Stamp.find(to_utf8(snapshot.content, snapshot.label, options.encoding)))
     ):
         # A baseline describes an earlier export to this path.
         return keys._replace(stamp=stamp, commit=stamp.id, baseline=None)

@@ -211,7 +211,7 @@ def _write_of(request: RestRequest, query: _WriteQuery, file_format: str) -> t.C
     uploads.check_whole_body(request)
     return t.ConfigApplyRequest(
         query.prefix,
-        request.body,
+        uploads.utf8_body(request),
         file_format,
         dry_run=query.dry_run,
         force=query.force,

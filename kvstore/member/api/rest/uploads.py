@@ -7,11 +7,13 @@ from urllib.parse import unquote_to_bytes
 from kvstore.errors import KvError
 from kvstore.member.api.rest.request import RestRequest, bad_request
 from kvstore.util.quoting import escape_bytes
+from kvstore.util.text_encoding import TextError, to_utf8
 
 USE_UPLOAD: Final = "send the file with 'curl -T FILE'"
 LOST_LINES: Final = f"'curl -d @FILE' removes line breaks; {USE_UPLOAD}"
 
 _FORM: Final = "application/x-www-form-urlencoded"
+_CHARSET: Final = re.compile(r';\s*charset="?([^";\s]*)', re.IGNORECASE)
 _FORM_PART: Final = re.compile(rb"--[^\r\n]{1,200}\r\n(?i:content-disposition):")
 _FILE_NAME: Final = re.compile(
     rb"(.*/)((?:[^/]*\.(?:ya?ml|jsonc?|toml|ini|properties|env|conf|cfg)|\.env\.[^/]+))", re.I
@@ -21,6 +23,15 @@ _FILE_NAME: Final = re.compile(
 def media_type_of(request: RestRequest) -> str:
     """Return the ``Content-Type`` without its parameters."""
     return (request.header("Content-Type") or "").partition(";")[0].strip().lower()
+
+
+def utf8_body(request: RestRequest) -> bytes:
+    """Convert the body from the ``charset`` of its ``Content-Type``. Raises ``KvError``."""
+    charset = _CHARSET.search(request.header("Content-Type") or "")
+    try:
+        return to_utf8(request.body, "the body", charset[1] if charset else "")
+    except TextError as error:
+        raise bad_request(str(error)) from None
 
 
 def check_whole_body(request: RestRequest) -> None:
