@@ -46,6 +46,7 @@ _TYPED_IN_YAML_1_1: Final = re.compile(
     r"""(?P<boolean>y|Y|n|N|yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF)
     | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9]+
       (?:\.[0-9]*)?(?:\ *(?:Z|[-+][0-9]{1,2}(?::?[0-9]{2})?))?
+    | -?inf | nan | [-+]?\.(?:inf|Inf|INF) | \.(?:nan|NaN|NAN)
     | [-+]?(?:
         0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
         | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
@@ -53,6 +54,8 @@ _TYPED_IN_YAML_1_1: Final = re.compile(
     )""",
     re.VERBOSE,
 )
+NOT_FINITE_IN_YAML: Final = frozendict({"inf": ".inf", "-inf": "-.inf", "nan": ".nan"})
+"""The numbers that JSON lacks. They are stored as programs parse them, and YAML adds a dot."""
 UNQUOTED_MARK: Final = "\t"
 """Follows each ``Unquoted`` string in the JSON of a stored list. To JSON, it is whitespace."""
 _MARKED: Final = re.compile(r'"\t(?=[],}])')
@@ -96,7 +99,7 @@ def unquoted_kind(text: str) -> str:
     """Return the hint for a plain scalar on which YAML versions disagree, or an empty string.
 
     It is ``boolean`` for ``no``, and ``number`` for ``010`` or a date. The text does not fit that
-    type, so JSON has a string.
+    type, so JSON has a string. The same holds for infinity and NaN.
     """
     match = _TYPED_IN_YAML_1_1.fullmatch(text)
     return "" if match is None else "boolean" if match["boolean"] else "number"
@@ -342,5 +345,7 @@ def _plain_scalar(text: str) -> Any:
         return None
     if BASED_INTEGER.fullmatch(text):
         return int(text, 0)
+    if text in NOT_FINITE_IN_YAML:
+        return text
     value = parse_spelled(text)
     return Unquoted(text) if isinstance(value, str) and unquoted_kind(text) else value

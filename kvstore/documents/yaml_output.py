@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.documents.values import BARE, Unquoted, WrittenFloat, WrittenInt
+from kvstore.documents.values import BARE, NOT_FINITE_IN_YAML, Unquoted, WrittenFloat, WrittenInt
 
 _KEY_BYTES_MAX: Final = 1000
 """A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
@@ -64,7 +64,8 @@ def _collection(value: dict[Any, Any] | list[Any], indent: str, start: str) -> I
         head = start + ("-" if isinstance(name, int) else _key(name, indent))
         start = indent
         if isinstance(child, str):
-            yield f"{head} {child if _WORD.fullmatch(child) else _string(child, inner)}\n"
+            is_word = type(child) is str and _WORD.fullmatch(child)
+            yield f"{head} {child if is_word else _string(child, inner)}\n"
         elif isinstance(child, bytes):
             yield f"{head} {_data(child, inner)}\n"
         elif child is BARE and not isinstance(name, int):
@@ -112,7 +113,9 @@ def _literal(value: object) -> str:
 
 
 def _string(text: str, indent: str) -> str:
-    if isinstance(text, Unquoted) or _is_plain(text):
+    if isinstance(text, Unquoted):
+        return NOT_FINITE_IN_YAML.get(text, text)
+    if _is_plain(text):
         return text
     if "\n" not in text:
         return _quoted(text)

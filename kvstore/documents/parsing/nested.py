@@ -12,7 +12,6 @@ DEPTH_MAX: Final = 64
 KEY_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum total size of a file's keys, each of which repeats the names of its parents."""
 
-NOT_FINITE: Final = "infinity and NaN read back as strings: quote them, or use a finite number"
 TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
 
 _JSON_LITERAL: Final = re.compile(r"true|false|null|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")

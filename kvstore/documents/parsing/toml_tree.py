@@ -8,7 +8,6 @@ import msgspec
 
 from kvstore.documents.parsing.nested import (
     DEPTH_MAX,
-    NOT_FINITE,
     Entry,
     FormatError,
     Node,
@@ -17,6 +16,7 @@ from kvstore.documents.parsing.nested import (
     too_deep,
     unquoted,
 )
+from kvstore.documents.values import NOT_FINITE_IN_YAML
 
 PARTS_MAX: Final = 200_000
 """The names and values in a file, which bound the time that parsing it takes."""
@@ -58,8 +58,8 @@ def read_toml(text: str) -> Node:
 
 
 def _float(written: str) -> Scalar:
-    number = unquoted(written.replace("_", "").removeprefix("+"))
-    return number if number.literal or number.caveat else number._replace(caveat=NOT_FINITE)
+    text = written.replace("_", "").removeprefix("+").replace("-nan", "nan")
+    return unquoted(text)._replace(is_unquoted=text in NOT_FINITE_IN_YAML)
 
 
 def _node(value: Any) -> Node:

@@ -5,7 +5,6 @@ from typing import Final
 
 from kvstore.documents.parsing.key_file import scalar_bytes
 from kvstore.documents.parsing.nested import (
-    NOT_FINITE,
     Entry,
     FormatError,
     Node,
@@ -16,7 +15,7 @@ from kvstore.documents.parsing.nested import (
     unquoted,
 )
 from kvstore.documents.parsing.profiles import FileDocument
-from kvstore.documents.values import BASED_INTEGER, unquoted_kind
+from kvstore.documents.values import BASED_INTEGER, NOT_FINITE_IN_YAML, unquoted_kind
 from kvstore.util import yaml_reader
 from kvstore.util.yaml_reader import TAG, YamlError
 
@@ -71,8 +70,8 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
     if BASED_INTEGER.fullmatch(text):
         return unquoted(str(int(text, 0)))._replace(caveat=_NEW_NUMBER if "o" in text else "")
     if _NOT_FINITE.fullmatch(text):
-        return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
-    if unquoted_kind(text):
+        return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), is_unquoted=True)
+    if unquoted_kind(text) and text not in NOT_FINITE_IN_YAML:
         return Scalar(text.encode(), is_unquoted=True)
     if number := _DECIMAL.fullmatch(text):
         sign, whole, fraction, exponent = number.groups("")

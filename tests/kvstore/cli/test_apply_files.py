@@ -69,7 +69,7 @@ async def test_console_uses_the_default_prefix_only_if_the_file_names_none():
         ("tags.yaml", "a: !secret b\nc: d\n", 2),
         ("app.toml", "[db]\nport = 1\n", 0),
         ("app.ini", "[db]\nport = 1\n", 0),
-        ("app.yaml", "limit: .inf\nport: 1\n", 0),
+        ("app.yaml", "limit: 1e3\nport: 1\n", 0),
         ("%2Eenv.env", "port=1\nHOST=a\n", 0),
     ],
 )

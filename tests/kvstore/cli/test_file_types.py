@@ -480,7 +480,6 @@ def test_properties_and_yaml_layers_override_each_other():
     [
         ("a.json", '{"": 1}', "a top-level value with an empty name"),
         ("a.yaml", "a: 1e3\nb: 0o17\nc: 1.0e+3\nd: 0x1F", "a, b: 1e3"),
-        ("a.yaml", "a: .inf", "a: infinity"),
         ("a.yaml", "a: !!binary /w==", "a: a document cannot hold binary"),
         ("a.json", '{"a": 1e999}', "a: too large"),
         ("a.yaml", "a: {404: x, '405': x}\non: x\nb: [{1: x}]", "on, b, a/404: names"),

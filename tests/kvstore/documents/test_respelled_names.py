@@ -26,7 +26,7 @@ def test_value_is_named_only_if_its_meaning_changes(value: str) -> None:
 
 
 def test_only_keys_that_are_parsed_count() -> None:
-    values = dict.fromkeys([b"a.YML", b"plain", b"text.yaml"], b'404: a\n"b\\n": .inf\n')
+    values = dict.fromkeys([b"a.YML", b"plain", b"text.yaml"], b'404: a\n"b\\n": 1e3\n')
     layer = Layer(b"shop/", values, {b"text.yaml": Hint("string")})
     assert respelled(layer) == ["a.YML/404", "a.YML/b\\n"]
 

@@ -90,3 +90,25 @@ def test_override_is_unquoted_only_if_the_value_below_it_is():
     prefix = Prefix({"ssl": "on", "zip": "12345", "mode": "0600", "log": "on"})
     text = prefix.merged("yaml", Layer.of(b"base/", base.values, base.hints))
     assert text == 'ssl: on\nzip: "12345"\nmode: 0600\nlog: "on"\n'
+
+
+@pytest.mark.parametrize("whole", [False, True])
+def test_infinity_and_nan_stay_numbers_in_yaml(whole):
+    prefix, text = Prefix(), 'a: .inf\nb:\n  - -.inf\n  - .nan\n  - inf\nc: inf\nd: ".inf"\n'
+    assert not prefix.plan(text.encode(), "yaml", whole=whole).plan.notices
+    prefix.write(text, "yaml", whole=whole)
+    assert prefix.merged("yaml") == text
+    assert prefix.write(prefix.text("yaml"), "yaml", stored=True) == []
+    prefix.write({"e": 1}, patch=True)
+    assert prefix.merged("yaml") == text + "e: 1\n"
+
+
+@pytest.mark.parametrize(("text", "name"), [("a: +.Inf", "yaml"), ("a = +inf", "toml")])
+def test_infinity_has_the_spelling_of_each_format(text, name):
+    prefix = Prefix()
+    prefix.write(text, name)
+    assert prefix.merged("yaml") == "a: .inf\n"
+    assert prefix.merged("properties") == "a=inf\n"
+    assert json.loads(prefix.merged("json")) == {"a": "inf"}
+    for edited in ("yaml", "json", "properties"):
+        assert prefix.write(prefix.text(edited), edited, stored=True) == []

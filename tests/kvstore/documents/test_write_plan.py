@@ -75,7 +75,7 @@ def test_patch_uses_the_spelling_of_a_properties_file():
     "values",
     [
         {"": "a: {b: 1} # why"},
-        {"a": "b: .inf"},
+        {"a": "b: 1e3"},
         {"": "a: 1\n---\nb: 2"},
         {"": "a: {b: 1}", "a": "1"},
         {"": "a: {b: 1}", "a/c/d": "1"},

@@ -100,7 +100,7 @@ def test_reloading_without_a_check_warns(run: Run, mode: str) -> None:
 
 @pytest.mark.parametrize(
     ("key", "value", "message"),
-    [("a/", "purge: .inf\n", "spells purge differently"), ("a/c.yaml", "a: 1", "the key c.yaml")],
+    [("a/", "purge: 1e3\n", "spells purge differently"), ("a/c.yaml", "a: 1", "the key c.yaml")],
 )
 def test_file_that_changes_a_stored_one_leads_to_dir(
     db: Store, run: Run, key: str, value: str, message: str
