@@ -15,13 +15,38 @@ DOTNET: Final = "dotnet"
 _OVERRIDDEN = sentinel("_OVERRIDDEN")
 
 
+def beside_lists(
+    layers: Sequence[Sequence[Setting]], tick: Callable[[], None]
+) -> list[list[Setting]]:
+    """Respell the names below an earlier layer's list with colons, for the merge.
+
+    In JSON, the object in ``Hosts: {"1": b}`` would replace the list. In .NET, it sets one item,
+    as ``Hosts:1`` does.
+    """
+    lists: set[Path] = set()
+    result = []
+    for layer in layers:
+        result.append([_beside(each, lists, tick) for each in layer] if lists else list(layer))
+        lists.update(each.path for each in layer if isinstance(each.value, list))
+    return result
+
+
+def _beside(setting: Setting, lists: set[Path], tick: Callable[[], None]) -> Setting:
+    tick()
+    path = setting.path
+    for end in range(1, len(path)):
+        if path[:end] in lists:
+            return setting._replace(path=(*path[: end - 1], ":".join(path[end - 1 :])))
+    return setting
+
+
 def dotnet_settings(
     settings: Sequence[Setting], layer_of: Mapping[bytes, int], tick: Callable[[], None]
 ) -> list[Setting]:
     """Omit the values that a later layer sets in another spelling.
 
     Args:
-        settings: The result of the merge for ``json``.
+        settings: The result of merging ``beside_lists`` by the rules of ``json``.
         layer_of: The position of each key's layer.
         tick: Called for each step of the work. It may raise to stop it.
 

@@ -10,7 +10,7 @@ from functools import partial, reduce
 from itertools import accumulate, chain, groupby
 from typing import Any, Final, NamedTuple, Protocol
 
-from kvstore.documents.dotnet import DOTNET, dotnet_settings
+from kvstore.documents.dotnet import DOTNET, beside_lists, dotnet_settings
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
@@ -308,6 +308,11 @@ class ParsedLayers:
 
     def merge(self, format_name: str) -> Merge:
         """Return the merge by the rules of a format."""
+        if format_name == DOTNET:
+            layers = self.stack.settings(self._tick)
+            # Without such names, the merge is that of JSON, which readers share.
+            if (respelled := beside_lists(layers, self._tick)) != layers:
+                return Merge(respelled, format_name, self._tick)
         if (rules := PROPERTY_OF.get(format_name)) not in self._merges:
             self._merges[rules] = self._merged(self.stack.settings(self._tick), format_name)
         return self._merges[rules]

@@ -19,6 +19,8 @@ CACHE, HOSTS = {"Url": "old", "Size": 1}, ["a", "b"]
         ({"Cache.Url": "new"}, {"Cache": {"Url": "new", "Size": 1}, "Hosts": HOSTS}),
         ({"hosts": ["c"]}, {"Cache": CACHE, "hosts": ["c"]}),
         ({"Hosts:0": "c"}, {"Cache": CACHE, "Hosts": {"1": "b"}, "Hosts:0": "c"}),
+        ({"Hosts": {"0": "c"}}, {"Cache": CACHE, "Hosts": {"1": "b"}, "Hosts:0": "c"}),
+        ({"Hosts": {"x": {"y": "c"}}}, {"Cache": CACHE, "Hosts": HOSTS, "Hosts:x:y": "c"}),
     ],
 )
 def test_later_layer_overrides_in_any_spelling(override, expected):
@@ -32,3 +34,14 @@ def test_one_layer_may_repeat_a_name_only_with_the_same_value():
     assert Prefix({"A/b": "1", "a:B": "1"}).merged("dotnet") == '{"A":{"b":"1"}}\n'
     with pytest.raises(ValueError, match="'A/b' and 'a:B' set the same name"):
         Prefix({"A/b": "1", "a:B": "2"}).merged("dotnet")
+
+
+def test_override_of_one_field_keeps_the_rest_of_a_list():
+    base = Layer(
+        b"base/", {b"": b'{"Log": {"To": [{"Name": "a"}, {"Name": "b", "Path": "c"}]}}'}, {}
+    )
+    prod = Prefix()
+    prod.write({"Log": {"To": {"1": {"Path": "d"}}}})
+    assert json.loads(prod.merged("dotnet", base)) == {
+        "Log": {"To": [{"Name": "a"}, {"Name": "b"}], "To:1:Path": "d"}
+    }
