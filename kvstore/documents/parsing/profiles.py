@@ -2,12 +2,13 @@
 
 A document applies if it has no ``spring.config.activate.on-profile``, or if that expression matches
 the chosen profiles, or those that they include. Later documents override the properties that they
-set.
+set. The profile ``default`` chooses none, so the file's own ``spring.profiles.active`` or
+``spring.profiles.default`` applies.
 """
 
 import re
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from kvstore.documents.merging import Merge, Setting, document_of
@@ -20,12 +21,17 @@ EXPRESSION_TOKENS_MAX: Final = 128
 DEFAULT: Final = "default"
 """Spring's name for the profile that is active if no other is."""
 
+_VALUE_MAX: Final = 256
+"""The longest value that a placeholder in a list of profiles may stand for."""
 _CONDITIONS: Final = ("spring.config.activate.onprofile", "spring.profiles")
 """The second is the spelling before Spring Boot 2.4."""
 _PLATFORM: Final = "spring.config.activate.oncloudplatform"
 _INCLUDE: Final = "spring.profiles.include"
+_ACTIVE: Final = "spring.profiles.active"
+_DEFAULTS: Final = "spring.profiles.default"
 _GROUP: Final = "spring.profiles.group."
 _NAME: Final = re.compile(r"[^\s,|&!()]+")
+_PLACEHOLDER: Final = re.compile(r"\$\{([^${}:]*+)(?::([^${}]*+))?\}")
 _TOKEN: Final = re.compile(rf"{_NAME.pattern}|\S")
 
 
@@ -71,7 +77,7 @@ def select_profile(
         raise ProfileError(f'unknown profile "{escape_text(min(unknown))}"', known)
     applied = []
     lines = [document.line for document in documents]
-    active = _with_members(active, list(zip(tables, conditions, lines, strict=True)))
+    active = _with_members(active, list(zip(tables, conditions, lines, strict=True)), warn)
     for table, condition, line in zip(tables, conditions, lines, strict=True):
         if condition and not _Expression(condition, active, line).matches():
             continue
@@ -82,33 +88,88 @@ def select_profile(
     return _merged(applied)
 
 
-def _with_members(chosen: set[str], documents: Sequence[tuple[Table, str, int]]) -> set[str]:
-    """Add the included profiles, and the members of each active group.
+def _with_members(
+    chosen: set[str], documents: Sequence[tuple[Table, str, int]], warn: Callable[[str], None]
+) -> set[str]:
+    """Add the profiles that the file activates or includes, and the members of each active group.
 
-    Spring reads both from the documents without a condition. Before Spring Boot 2.4, a profile's
+    Spring reads them from the documents without a condition. Before Spring Boot 2.4, a profile's
     own document could include others too.
     """
     members: dict[str, list[str]] = {}
+    shared: dict[str, list[str]] = {}
     included: list[str] = []
     conditional = []
     for table, condition, line in documents:
-        own = {} if _needs_platform(table) else _members(table)
+        if _needs_platform(table):
+            continue
+        own = _members(table)
         if condition:
             conditional.append((condition, line, own.get("", [])))
         else:
             included += own.pop("", [])
             members |= own
-    # An included profile is active, so the default one is not.
-    pending = [*included, *(chosen - {DEFAULT} if included else chosen)]
+            shared |= _strings_by_name(table)
+    names = _ProfileNames(shared, warn)
+    pending = list(chosen)
+    if chosen == {DEFAULT} and (own_choice := names.resolve(shared.get(_ACTIVE, []))):
+        warn(f"{_ACTIVE} activates {escape_text(', '.join(own_choice))}")
+        pending = own_choice
+    if more := names.resolve(included):
+        # An included profile is active, so the default one is not.
+        pending = [*more, *(name for name in pending if name != DEFAULT)]
+    if pending == [DEFAULT]:
+        pending = names.resolve(shared.get(_DEFAULTS, [DEFAULT]))
     active: set[str] = set()
     while pending:
         while pending:
             active.add(name := pending.pop())
-            pending += members.pop(name, [])
-        for condition, line, names in conditional:
-            if names and _Expression(condition, active, line).matches():
-                pending += set(names) - active
+            pending += names.resolve(members.pop(name, []))
+        for condition, line, strings in conditional:
+            if strings and _Expression(condition, active, line).matches():
+                pending += set(names.resolve(strings)) - active
     return active
+
+
+class _ProfileNames:
+    """Reads lists of profiles, whose placeholders may name the ``shared`` properties."""
+
+    def __init__(self, shared: Mapping[str, list[str]], warn: Callable[[str], None]) -> None:
+        self._shared = {name: ",".join(strings) for name, strings in shared.items()}
+        self._warn = warn
+        self._reported: set[str] = set()
+
+    def resolve(self, strings: Iterable[str]) -> list[str]:
+        """Return the profiles as Spring would without environment variables.
+
+        Raises:
+            FormatError: A placeholder has no value, or is nested.
+        """
+        text = _PLACEHOLDER.sub(self._value, ",".join(strings))
+        if "${" in text:
+            raise FormatError(
+                "a placeholder under spring.profiles has no value in this file, or is nested: "
+                "replace it with the profile's name, or give it a default, as in ${DB:postgres}"
+            )
+        return _NAME.findall(text)
+
+    def _value(self, placeholder: re.Match[str]) -> str:
+        name, default = placeholder[1], placeholder[2]
+        if (value := self._shared.get(spring_property(name))) is not None:
+            # Each use repeats the value, so a long one would multiply the file's size.
+            return value if len(value) <= _VALUE_MAX else placeholder[0]
+        if default is not None and name not in self._reported:
+            self._reported.add(name)
+            self._warn(f"profiles use the default of {escape_text(name)}, whatever its variable is")
+        return placeholder[0] if default is None else default
+
+
+def _strings_by_name(table: Table) -> dict[str, list[str]]:
+    """Return the text of each of a document's properties, or that of its items."""
+    strings: dict[str, list[str]] = {}
+    for name, _, entry in _properties(table):
+        strings.setdefault(name, []).extend(_strings(entry))
+    return strings
 
 
 def _members(table: Table) -> dict[str, list[str]]:
@@ -117,7 +178,7 @@ def _members(table: Table) -> dict[str, list[str]]:
     for name, path, entry in _properties(table):
         if name == _INCLUDE or name.startswith(_GROUP):
             group = "".join(list_name(".".join(path)).split(".", 3)[3:])
-            members.setdefault(group, []).extend(_NAME.findall(",".join(_strings(entry))))
+            members.setdefault(group, []).extend(_strings(entry))
     return members
 
 

@@ -103,12 +103,28 @@ def test_document_for_a_platform_is_reported():
         ("spring.profiles.group.prod[0]: prod-db", "prod", "prod"),
         ("spring.profiles.group.prod: prod-db", "default", "dev"),
         ("spring.profiles.include: prod-db", "default", "prod"),
+        ("spring.profiles.default: prod-db", "default", "prod"),
+        ("spring.profiles: {default: a, group: {a: prod-db}}", "default", "prod"),
+        ("spring.profiles: {default: prod-db, active: a}", "default", "dev"),
+        ("spring.profiles: {default: prod-db, include: a}", "default", "dev"),
+        ("spring.profiles.active[0]: prod-db", "default", "prod"),
+        ("spring.profiles: {active: prod-db, group: {a: b}}", "a", "dev"),
+        ("spring.profiles: {active: '${UNSET}', group: {a: prod-db}}", "a", "prod"),
+        ("spring.profiles.group.prod: mq, ${DB:prod-db}", "prod", "prod"),
+        ("spring.profiles.group.prod: ${app.db:x}\napp: {db: prod-db}", "prod", "prod"),
         ("---\nspring.profiles: prod\nspring.profiles.include: prod-db", "prod", "prod"),
     ],
 )
 def test_groups_and_includes_are_followed(shared, profile, url):
     text = f"url: dev\n{shared}\n---\nspring.config.activate.on-profile: prod-db\nurl: prod"
     assert keys_in("a.yml", text, profile=profile)["url"] == url
+
+
+@pytest.mark.parametrize("member", ["${DB}", "${DB:${OTHER:a}}", "${long}"])
+def test_profile_that_the_file_does_not_determine_is_rejected(member):
+    text = f"spring.profiles.group.prod: {member}\nlong: {'a' * 257}\n---\nurl: a"
+    with pytest.raises(FileSyntaxError, match="placeholder under spring"):
+        keys_in("a.yml", text, profile="prod")
 
 
 @pytest.mark.parametrize("whole", [False, True])
