@@ -236,9 +236,10 @@ $(DIST_STAMP): requirements.lock | $(DIST)/bin/python
 .PHONY: setup generators docs screenshots durations lock manifests clean help
 setup: $(DEV_STAMP) ## Create the development environment
 
-generators: | $(GENERATORS)/bin/python ## Install the OpenAPI client generators that the tests use (needs Go)
+generators: | $(GENERATORS)/bin/python ## Install the OpenAPI client generators that the tests use (needs Go and Maven)
 	@$(GENERATORS)/bin/python -m pip install $(INSTALL_FLAGS) -r tests/clients/generated/requirements.txt
 	@cd tests/clients/generated/go && go build ./... && go tool oapi-codegen -version >/dev/null
+	@mvn -q -B -f tests/clients/generated/pom.xml dependency:copy -DoutputDirectory=$(CURDIR)/$(GENERATORS)
 
 # The pages link to files outside docs/, so the site is built from a copy with the same layout.
 docs: $(DOCS_STAMP) ## Build the searchable documentation site into site/

@@ -1,4 +1,4 @@
-"""The clients that openapi-python-client and oapi-codegen generate by default work on a cluster."""
+"""The default clients of openapi-python-client, oapi-codegen and openapi-generator work."""
 
 import json
 import os
@@ -10,13 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.typescript_client import COMPILER, node
 from tests.e2e.cluster import Cluster
-from tests.support.tools import require_go
+from tests.support.tools import require_go, require_java, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 SOURCE = Path(__file__).with_name("generated")
 PROGRAMS = Path(__file__).parents[2] / ".make/generators/bin"
+GENERATOR_JAR = PROGRAMS.with_name("openapi-generator-cli.jar")
 VALUES = ["host=db1", "1.10", '{"a":  1}', '"quoted"', "", "grüße\n"]
 EXPECTED = {"read": VALUES, "listed": VALUES, "addresses": ["127.0.0.1:8080"]}
 
@@ -65,3 +67,23 @@ def test_go_client_compiles_and_returns_values_unchanged(url: str, tmp_path: Pat
     # Optimizing the generated package would double the time to compile it.
     flags = "-gcflags=kvstore.test/generated/api=-N -l"
     assert json.loads(run(tmp_path, "go", "run", flags, "main.go", url, *VALUES)) == EXPECTED
+
+
+def test_typescript_fetch_client_compiles_and_reads_a_document(url: str, tmp_path: Path) -> None:
+    require_java()
+    require_node("typescript-latest")
+    if not GENERATOR_JAR.exists():
+        pytest.skip("needs `make generators`")
+    # Optimizing would cost more CPU time than it saves in such a short run.
+    java = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-jar", GENERATOR_JAR)
+    run(tmp_path, *java, "generate", "-i", "openapi.json", "-g", "typescript-fetch", "-o", "client")
+    shutil.copy(SOURCE / "fetch.ts", tmp_path)
+    node(tmp_path, COMPILER, "--strict", "--target", "esnext", "--module", "commonjs", "fetch.ts")
+    main = "require('./fetch.js').run(process.argv[1]).then(JSON.stringify).then(console.log)"
+    result = json.loads(node(tmp_path, "--eval", main, url))
+    assert result == {
+        "document": {"db": {"port": 5432}},
+        "env": "DB__PORT='5432'\n",
+        "value": "5432",
+        "listed": ["fetch/db/port"],
+    }

@@ -84,7 +84,11 @@ def _separator(value: bytes, what: str) -> str:
     return separator
 
 
-ENV_SEPARATOR: Final = Syntax(_separator, {"type": "string", "enum": [*SEPARATORS]})
+# Client generators name an enum's values after their letters, and these have none.
+_SEPARATOR_NAMES: Final = ["SingleUnderscore", "DoubleUnderscore"]
+ENV_SEPARATOR: Final = Syntax(
+    _separator, {"type": "string", "enum": [*SEPARATORS], "x-enum-varnames": _SEPARATOR_NAMES}
+)
 
 
 @cache

@@ -70,7 +70,7 @@ class RestReaders(Handlers):
         return json_as_of(revision, sliced(head, map(_described, listing.readers)))
 
     @route(calls.FORGET_READERS, Returns(Forgotten))
-    async def forget_readers(
+    async def delete_readers(
         self, request: RestRequest, query: _ForgetQuery, caller: CallContext
     ) -> Response:
         """Forget the clients at an address that have read a prefix, until they read it again."""
