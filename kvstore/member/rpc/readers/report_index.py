@@ -21,6 +21,8 @@ class ReportIndex:
     def __init__(self, access: SystemAccess, hub: WatchHub, tasks: Tasks) -> None:
         self._prefixes: dict[bytes, list[bytes]] = {}
         self._readers = PrefixIndex()
+        self._layers = PrefixIndex()
+        """The layers of the running instances, without those that have exited."""
         self._rejections: set[bytes] = set()
         """The keys of the reports with an error."""
         self._followed = FollowedKeys(access, hub, tasks, (REPORTS, EXITS), self._clear, self._set)
@@ -31,8 +33,7 @@ class ReportIndex:
 
     def may_be_read(self, key: bytes) -> bool:
         """Return whether a key is in an instance's layer, or that is unknown. A hot path."""
-        is_current = self._followed.is_current()
-        return (not is_current or self._readers.covers(key)) and not key.startswith(SERVICES)
+        return not self._followed.is_current() or self._layers.covers(key)
 
     async def has_rejections(self) -> bool:
         """Return whether any report has an error. Raises ``KvError`` as ``keys`` does."""
@@ -53,7 +54,8 @@ class ReportIndex:
         self._followed.stop()
 
     def _clear(self) -> None:
-        self._prefixes, self._readers, self._rejections = {}, PrefixIndex(), set()
+        self._prefixes, self._rejections = {}, set()
+        self._readers, self._layers = PrefixIndex(), PrefixIndex()
 
     def _set(self, record: t.KeyValue) -> None:
         report, key = report_in(record) if record.lease else None, record.key
@@ -66,3 +68,6 @@ class ReportIndex:
         if new != old:
             self._readers.remove(key, old)
             self._readers.add(key, new)
+            if key.startswith(REPORTS):
+                self._layers.remove(key, layers_among(old))
+                self._layers.add(key, layers_among(new))

@@ -89,6 +89,10 @@ async def test_instance_counts_on_all_members_while_it_reports(cluster: Cluster)
     assert_checked(cluster, CHECKED)
     await asyncio.sleep(120)
     assert_checked(cluster, set())
+    await cluster[0].call("config_report", t.ConfigReportRequest(report, ttl=10))
+    await cluster[0].call("config_report", t.ConfigReportRequest(report, remove=True))
+    await asyncio.sleep(0.5)
+    assert_checked(cluster, set())
 
 
 @scenario(size=1)
