@@ -17,10 +17,12 @@ from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.termination import terminable
 from kvstore.client import Client, Store, WatchCanceledError, prefix_end
+from kvstore.client.lease import RENEWALS_PER_TTL
 from kvstore.tools.common.following import StatusReporter, client_log_on_stderr
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.signals import POLL_SECONDS
+from kvstore.tools.processes.watchdog import watchdog
 from kvstore.types import Event, EventType, KeyValue, ResponseHeader
 
 GRACE_SECONDS: Final = 5.0
@@ -46,13 +48,13 @@ def lock(client: Client, name: str, command: tuple[str, ...], ttl: int) -> int:
 
     Waits until the lock is free. COMMAND receives the lock's key in KVSTORE_LOCK_KEY and its
     fencing revision in KVSTORE_LOCK_REV (also ETCD_LOCK_KEY and ETCD_LOCK_REV), and is stopped if
-    the lease is lost. Exits with COMMAND's exit code. Without COMMAND, prints the key and holds the
-    lock until Ctrl-C.
+    the lease is lost or this process is killed. Exits with COMMAND's exit code. Without COMMAND,
+    prints the key and holds the lock until Ctrl-C.
     """
     lost = threading.Event()
     with _acquired(client, name, b"", ttl, lost) as pair:
         if command:
-            return _run(command, pair, lost)
+            return _run(command, pair, lost, ttl)
         write_pair(pair)
         _hold(lost)
     return 0
@@ -165,15 +167,21 @@ def _hold(lost: threading.Event) -> None:
     raise click.ClickException(EXPIRED)
 
 
-def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event) -> int:
+def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event, ttl: int) -> int:
     key, revision = os.fsdecode(pair.key), str(pair.create_revision)
     variables = {
         f"{prefix}_LOCK_{what}": value
         for prefix in ("KVSTORE", "ETCD")
         for what, value in (("KEY", key), ("REV", revision))
     }
-    with ChildProcess(stop_seconds=GRACE_SECONDS) as child:
+    # If this process is killed, the command must be gone before the lease expires.
+    with (
+        watchdog(min(GRACE_SECONDS, ttl / RENEWALS_PER_TTL)) as tie,
+        ChildProcess(stop_seconds=GRACE_SECONDS) as child,
+    ):
         child.start(command, variables)
+        if child.pid is not None:
+            tie(child.pid)
         child.wait(lambda: not child.is_running or lost.is_set())
         if child.is_running:
             child.stop()

@@ -19,11 +19,15 @@ from kvstore.tools.common.retry import print_status
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import signals
 from kvstore.tools.processes.credentials import Credentials, credentials_of, worker_credentials_of
-from kvstore.tools.processes.process_tree import ProcessId, ProcessTree, adopting_orphans
+from kvstore.tools.processes.process_tree import (
+    KILL_SECONDS,
+    ProcessId,
+    ProcessTree,
+    adopting_orphans,
+    signal_all,
+)
 
 STOP_SECONDS: Final = 30.0
-KILL_SECONDS: Final = 5.0
-"""How long to wait for killed processes, which may be stuck in the kernel or not ours to kill."""
 SCAN_SECONDS: Final = 1.0
 """How often descendants are recorded on systems where orphans cannot be adopted."""
 
@@ -139,6 +143,11 @@ class ChildProcess:
         return self._process is not None and self._process.poll() is None
 
     @property
+    def pid(self) -> int | None:
+        """The process ID of the command that was last started, if any."""
+        return None if self._process is None else self._process.pid
+
+    @property
     def has_descendants(self) -> bool:
         """Whether a process that the command started is still running."""
         return bool(self._scan())
@@ -166,7 +175,9 @@ class ChildProcess:
             ToolError: The command cannot be started.
         """
         if self.sleep(0):
-            self._process, self._name = start(command, variables), command[0]
+            # Python opens no inheritable descriptor (PEP 446), so only inherited ones are passed.
+            self._process = start(command, variables, close_fds=not is_posix())
+            self._name = command[0]
 
     def send(self, number: int) -> None:
         """Send a signal to the command, if it is running."""
@@ -229,7 +240,7 @@ class ChildProcess:
                 for each, parent in remaining.items()
                 if not signaled or (each not in signaled and parent == os.getpid())
             ]
-            _signal_all(new, self._stop_signal)
+            signal_all(new, self._stop_signal)
             signaled.update(new)
             return not remaining
 
@@ -244,7 +255,7 @@ class ChildProcess:
             return
 
         def is_dead() -> bool:
-            _signal_all(remaining := list(self._scan()), signal.SIGKILL)
+            signal_all(remaining := list(self._scan()), signal.SIGKILL)
             return not remaining
 
         self.send(signal.SIGKILL)
@@ -263,12 +274,6 @@ class ChildProcess:
             self._kill_at = min(self._kill_at, time.monotonic() + self._stop_seconds)
         if not signals.is_from_terminal(number):
             self.send(number)
-
-
-def _signal_all(processes: Sequence[ProcessId], number: int) -> None:
-    for each in processes:
-        with contextlib.suppress(OSError):
-            os.kill(each.pid, number)
 
 
 def _reap_orphans() -> None:

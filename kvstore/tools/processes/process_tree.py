@@ -11,6 +11,9 @@ from typing import Final, NamedTuple
 
 from kvstore.shared.runtime.portable import is_posix
 
+KILL_SECONDS: Final = 5.0
+"""How long to wait for killed processes, which may be stuck in the kernel or not ours to kill."""
+
 _PROC: Final = Path("/proc")
 _PS: Final = ("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
 _PR_SET_CHILD_SUBREAPER: Final = 36
@@ -44,10 +47,38 @@ class ProcessTree:
 
         A process that was found once stays in the tree when its parent exits.
         """
-        table = {each: parent for each, parent in _parents().items() if each not in self._inherited}
+        table = {
+            each: parent
+            for each, parent in running_processes().items()
+            if each not in self._inherited
+        }
         known = self._known.intersection(table)
-        self._known = known | _descendants(table, [os.getpid(), *(each.pid for each in known)])
+        self._known = known | descendants_of(table, [os.getpid(), *(each.pid for each in known)])
         return {each: table[each] for each in sorted(self._known)}
+
+
+def identify(pid: int) -> ProcessId | None:
+    """Return the identity of a running process, or None if it has exited or is not visible."""
+    return next((each for each in running_processes() if each.pid == pid), None)
+
+
+def process_scope() -> str:
+    """Identify the boot and the PID namespace within which a ``ProcessId`` is unique.
+
+    Without ``/proc``, this is empty, because start times are dates.
+    """
+    try:
+        boot = (_PROC / "sys/kernel/random/boot_id").read_text().strip()
+        return f"{boot} {(_PROC / 'self/ns/pid').readlink()}"
+    except OSError:
+        return ""
+
+
+def signal_all(processes: Iterable[ProcessId], number: int) -> None:
+    """Send a signal to processes, except those that have exited or are not ours to signal."""
+    for each in processes:
+        with contextlib.suppress(OSError):
+            os.kill(each.pid, number)
 
 
 @contextlib.contextmanager
@@ -95,7 +126,7 @@ def worker_statuses(main: int) -> list[dict[bytes, list[bytes]]]:
         for pid, fields in rows.items()
         if fields and fields[_SESSION] == rows[root][_SESSION]
     }
-    statuses = (_status_fields(each.pid) for each in sorted(_descendants(table, [root])))
+    statuses = (_status_fields(each.pid) for each in sorted(descendants_of(table, [root])))
     return [each for each in statuses if each]
 
 
@@ -109,7 +140,8 @@ def _set_subreaper(value: int) -> bool:
     return False
 
 
-def _descendants(table: Mapping[ProcessId, int], roots: Iterable[int]) -> set[ProcessId]:
+def descendants_of(table: Mapping[ProcessId, int], roots: Iterable[int]) -> set[ProcessId]:
+    """Return the descendants of some processes, given the parent of each process."""
     children = defaultdict(list)
     for each, parent in table.items():
         children[parent].append(each)
@@ -121,7 +153,7 @@ def _descendants(table: Mapping[ProcessId, int], roots: Iterable[int]) -> set[Pr
     return descendants
 
 
-def _parents() -> dict[ProcessId, int]:
+def running_processes() -> dict[ProcessId, int]:
     """Return the parent of each running process."""
     if not is_posix():
         return {}
@@ -141,7 +173,7 @@ def _in_own_namespace(table: Mapping[ProcessId, int], own: int, depth: int) -> d
     After ``unshare --pid`` without ``--mount-proc``, for example, a child may be 4711 in ``/proc``,
     but must be signaled as 2. Its ``NSpid`` is then ``4711 2``, and ``depth`` is 1.
     """
-    descendants = _descendants(table, [own])
+    descendants = descendants_of(table, [own])
     local = {own: os.getpid()}
     for each in descendants:
         pids = _namespace_pids(each.pid)

@@ -156,3 +156,13 @@ def test_program_that_cannot_start_gets_its_fix(program, content, mode, message)
 def test_missing_shell_is_named_instead_of_the_command():
     with pytest.raises(ToolError, match=r"^/no/sh: No such .*; this command needs a shell"):
         child_process.start("true", {}, executable="/no/sh")
+
+
+def test_only_inherited_descriptors_are_passed_on():
+    with Path("inherited").open("w") as inherited, Path("own").open("w") as own:
+        os.set_inheritable(inherited.fileno(), True)
+        script = f"import os; os.write({inherited.fileno()}, b'a'); os.write({own.fileno()}, b'b')"
+        with ChildProcess() as child:
+            child.start([sys.executable, "-c", script], {})
+            assert child.finish() == 1
+    assert (Path("inherited").read_text(), Path("own").read_text()) == ("a", "")

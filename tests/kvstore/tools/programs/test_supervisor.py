@@ -75,7 +75,7 @@ class Scene:
         self.machine = Machine(*arguments)
         return self.machine
 
-    def start(self, command, variables):
+    def start(self, command, variables, **_):
         if variables["V"] == "missing":
             raise ToolError("server: No such file or directory")
         self.log.append(f"start {variables['V']}")
