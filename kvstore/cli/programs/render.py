@@ -138,12 +138,15 @@ def render(
     if dest != "-" and destination.undo_unchecked():
         log(f"warning: the last --check was interrupted; restored the previous {dest}")
     once = once or dest == "-"
-    # The program can run on the existing file until the cluster is back.
-    may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
+
+    def may_retry() -> bool:
+        """Return whether the program has a file to run on in the meantime."""
+        return not once and destination.path.is_file() and destination.path.stat().st_size > 0
+
     wait_seconds = 0 if once else START_SECONDS
     defined = None
     if uses_definition:
-        seconds = math.inf if may_retry else wait_seconds
+        seconds = math.inf if may_retry() else wait_seconds
         defined = wait_for_service(client, service.partition("/")[0], host, seconds)
     key_layers = layers_of(prefixes, optional, defined)
     prefixes = key_layers.prefixes
@@ -176,7 +179,7 @@ def render(
             process,
             wait_seconds,
             service=service,
-            is_optional=may_retry,
+            is_optional=may_retry(),
             format_name=format_name or "",
         ) as feed,
     ):

@@ -80,8 +80,9 @@ class Destination:
         """Check, install, reload and verify content, and return whether there was anything to do.
 
         Raises:
-            Rejected: A step failed. The file has its previous content, except after a rollback
-                whose reload failed: a program that the candidates crashed must start without them.
+            Rejected: A step failed. The file has its previous content, except if the reload failed
+                and the program needs the new file to start. That holds for a first file that passed
+                its check, and for a rollback, whose candidates may have crashed the program.
         """
         path = Path(os.path.realpath(self.path))
         # The marker exists while the program may not have loaded the file. Without it, a crash
@@ -113,15 +114,19 @@ class Destination:
                 has_secret=has_secret,
                 before_replace=before_replace,
             )
-            is_checked = False
+            is_first = old is None or not old.content
+            is_checked = is_reloaded = False
             try:
                 if checks_in_place:
                     check.run(path)
                     backup.unlink(missing_ok=True)
                 is_checked = True
                 self._reload()
+                is_reloaded = True
                 self._verify({"KVSTORE_CHECKSUM": checksum})
             except Rejected as error:
+                if is_first and self.check and is_checked and not is_reloaded:
+                    raise ProgramDown(error.message) from error
                 if is_rollback and is_checked and self._problem(self.reload):
                     raise ProgramDown(error.message) from error
                 is_restored = old is None

@@ -67,17 +67,17 @@ class Renderer:
         self._pause_seconds = 0.0
         self._retry_at = math.inf
 
-    def start(self, view: ConfigView, *, may_retry: bool) -> None:
+    def start(self, view: ConfigView, *, may_retry: Callable[[], bool]) -> None:
         """Write the first view.
 
         Raises:
-            Rejected: The view cannot be used, and ``may_retry`` is false.
+            Rejected: The view cannot be used, and ``may_retry`` then returns False.
         """
         self._view = view
         try:
             self._apply()
         except Rejected as error:
-            if not may_retry:
+            if not may_retry():
                 raise
             self._feed.rejected(view, error.message)
             self._recover(error)

@@ -80,11 +80,32 @@ def test_program_that_reloads_neither_file_is_down(path):
     assert path.read_text() == "old;"
 
 
-def test_failed_reload_removes_a_new_file(path):
+@pytest.mark.parametrize(
+    "commands",
+    [{"reload": "false"}, {"check": "false"}, {"check": "true", "verify": "false"}],
+    ids=["unchecked", "check", "verify"],
+)
+def test_failure_removes_a_first_file(path, monkeypatch, commands):
+    monkeypatch.setattr("kvstore.tools.programs.destination.VERIFY_SECONDS", 0)
     path.unlink()
     with pytest.raises(Rejected):
-        Destination(path, reload="false").update(b"new;")
+        Destination(path, **commands).update(b"new;")
     assert files() == {}
+
+
+@pytest.mark.parametrize("check", ["test -s {}", "test -s app.conf"])
+@pytest.mark.parametrize("clear", [Path.unlink, lambda path: path.write_text("")])
+def test_first_file_that_passed_its_check_stays_until_the_program_starts(path, check, clear):
+    clear(path)
+    destination = Destination(path, check, f"test -e started && {RELOAD}")
+    for _ in range(2):
+        with pytest.raises(ProgramDown):
+            destination.update(b"new;")
+        assert not destination.undo_unchecked()
+        assert path.read_text() == "new;"
+    Path("started").touch()
+    assert destination.update(b"new;")
+    assert files() == {"app.conf": "new;", "reloads": "new;", "started": ""}
 
 
 def test_reload_that_a_crash_prevented_runs_at_the_next_start(path, monkeypatch):

@@ -73,7 +73,7 @@ def view_of(text):
 def scene(monkeypatch):
     scene = Scene()
     monkeypatch.setattr(renderer, "time", SimpleNamespace(monotonic=lambda: scene.now))
-    scene.renderer.start(view_of("one a"), may_retry=False)
+    scene.renderer.start(view_of("one a"), may_retry=lambda: False)
     return scene
 
 
@@ -88,15 +88,15 @@ def test_change_is_applied_soon_after_a_long_stopped_program_returns(scene):
 def test_stopped_program_is_waited_for_at_startup_only_on_request(scene):
     scene.is_down = True
     with pytest.raises(ProgramDown):
-        scene.renderer.start(view_of("two"), may_retry=False)
-    scene.renderer.start(view_of("two"), may_retry=True)
+        scene.renderer.start(view_of("two"), may_retry=lambda: False)
+    scene.renderer.start(view_of("two"), may_retry=lambda: True)
     scene.is_down = False
     assert scene.run(2) == "two"
 
 
 def test_rejected_first_values_keep_the_file_until_they_are_fixed():
     scene = Scene()
-    scene.renderer.start(view_of("invalid"), may_retry=True)
+    scene.renderer.start(view_of("invalid"), may_retry=lambda: True)
     assert scene.run(1, "two") == "two"
     assert scene.reports == ["check", "applied"]
 
@@ -115,7 +115,7 @@ def test_services_are_followed_while_a_key_is_rejected(scene, value, reason):
 def test_services_are_followed_after_restarts_with_a_rejected_key(tmp_path, value, rollout):
     def start(view):
         scene = Scene(tmp_path / "record")
-        scene.renderer.start(view, may_retry=True)
+        scene.renderer.start(view, may_retry=lambda: True)
         return scene
 
     start(replace(view_of("one a"), rollout=rollout))
