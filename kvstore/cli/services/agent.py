@@ -2,12 +2,13 @@
 
 import asyncio
 import logging
-import os
 import re
 import signal
 import socket
 import sys
-from functools import partial
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -15,14 +16,16 @@ import click
 
 from kvstore.cli.common import logs
 from kvstore.cli.common.following import create_tracker
-from kvstore.cli.common.global_options import ClientCommand, connect, current_options
+from kvstore.cli.common.global_options import ClientCommand, GlobalOptions, connect, current_options
 from kvstore.cli.common.startup_files import watch_files
+from kvstore.client import Client, KvError
 from kvstore.shared.http.addresses import is_loopback
 from kvstore.shared.runtime import sd_notify
 from kvstore.shared.runtime.fd_limits import raise_fd_limit, relayed_connections_max
-from kvstore.tools.programs.registration import local_host
+from kvstore.shared.runtime.state_directory import state_directory
+from kvstore.tools.programs.registration import advertised_urls, local_host
 from kvstore.types.service_instance import parse_instance
-lazy from kvstore.agent.cluster import Cluster
+lazy from kvstore.agent.cluster import ANONYMOUS, Cluster
 lazy from kvstore.agent.data_directory import last_address
 lazy from kvstore.agent.instances import Node
 lazy from kvstore.agent.member_checks import configured_token
@@ -118,15 +121,15 @@ def agent(
     anonymous = options._replace(user=None, token=None, token_file=None)
     with connect(anonymous) as client:
         tracker = create_tracker(client, is_anonymous=True)
-        advertise = advertise or local_host(client.transport, (socket.AF_INET, socket.AF_INET6))
-    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-    data_dir = data_dir or state / "kvstore" / f"agent-{address[2]}"
-    # Services need their copies even if an outage includes DNS or the route to the cluster.
-    former_address = None if advertise else last_address(data_dir)
+        data_dir = data_dir or state_directory() / f"agent-{address[2]}"
+        doubt = ""
+        if not advertise:
+            list_urls = partial(_advertised_urls, options, default_token_file)
+            advertise, doubt = _inferred_address(client, list_urls, last_address(data_dir))
     settings = AgentSettings(
         host=address[1].strip("[]"),
         port=int(address[2]),
-        node=Node(node, _checked_advertise(advertise or former_address)),
+        node=Node(node, _checked_advertise(advertise)),
         datacenter=datacenter,
         data_dir=data_dir,
         keeps_copies=not no_config_copies,
@@ -136,8 +139,8 @@ def agent(
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
     logs.set_up("info", "text", sys.stderr)
-    if former_address:
-        log.warning("there is no route to the cluster; advertising %s as before", former_address)
+    if doubt:
+        log.warning("%s", doubt)
     if not default_token_file and (options.user or options.token or options.token_file):
         log.warning(
             "the configured credentials are not used for callers; each request needs its own "
@@ -152,6 +155,40 @@ def agent(
     cluster = Cluster(initial.urls, initial.context, options.command_timeout, tracker)
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
         runner.run(_run(settings, cluster))
+
+
+def _inferred_address(
+    client: Client, list_urls: Callable[[], list[str]], last: str | None
+) -> tuple[str | None, str]:
+    """Return the address to advertise, and a warning if it may be wrong."""
+    list_urls = cache(list_urls)
+    host = local_host(client.transport, (socket.AF_INET, socket.AF_INET6), list_urls)
+    if host is None:
+        # Services need their copies even if an outage includes DNS or the route to the cluster.
+        return last, f"there is no route to the cluster; advertising {last} as before"
+    if not is_loopback(host.strip("[]")) or list_urls():
+        return host, ""
+    host = last or host
+    return host, (
+        f"cannot list the members, so advertising {host}; if other machines cannot reach that "
+        "address, set --advertise"
+    )
+
+
+def _advertised_urls(options: GlobalOptions, default_token_file: Path | None) -> list[str]:
+    """Return the members' client URLs, or none. Members list them only for a user."""
+    tokens = (
+        configured_token(options.token, options.token_file),
+        configured_token(None, str(default_token_file or "")),
+        ANONYMOUS,
+    )
+    with suppress(KvError):
+        for token in dict.fromkeys(tokens):
+            credential = None if token == ANONYMOUS else token
+            with connect(options._replace(user=None, token=credential, token_file=None)) as client:
+                if urls := advertised_urls(client.transport):
+                    return urls
+    return []
 
 
 def _checked_advertise(address: str | None) -> str:

@@ -5,7 +5,6 @@ Each pair of prefixes at a destination has a folder, with one file for each sour
 
 import hashlib
 import math
-import os
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,6 +14,7 @@ import msgspec
 
 from kvstore.atomic_file import replace_file
 from kvstore.errors import ConfigError
+from kvstore.shared.runtime.state_directory import state_directory
 
 SAVE_SECONDS: Final = 1.0
 """The shortest interval between two saves. An older position only repeats changes."""
@@ -46,9 +46,8 @@ class PositionFile:
         destination_id: int,
         prefixes: tuple[bytes, bytes],
     ) -> None:
-        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
         name = hashlib.sha256(msgspec.msgpack.encode((destination_id, prefixes))).hexdigest()[:16]
-        self.path = state / "kvstore" / f"mirror-{name}" / f"{source_id:x}.json"
+        self.path = state_directory() / f"mirror-{name}" / f"{source_id:x}.json"
         self.source_id = source_id
         self._source_urls = tuple(source_urls)
         self._saved: Position | None = None

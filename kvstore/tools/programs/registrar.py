@@ -3,8 +3,9 @@
 import contextlib
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +19,12 @@ from kvstore.tools.errors import ArgumentError
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.failure_report import FailureReport
 from kvstore.tools.programs.program_registration import ProgramRegistration
-from kvstore.tools.programs.registration import report_busy, without_ipv4_brackets, without_wildcard
+from kvstore.tools.programs.registration import (
+    advertised_urls,
+    report_busy,
+    without_ipv4_brackets,
+    without_wildcard,
+)
 from kvstore.types.prefixes import SERVICES_TEXT
 from kvstore.types.service_instance import parse_instance
 
@@ -69,6 +75,8 @@ class Registrar:
         self._transport = client.transport
         self.service = service
         self._address = without_ipv4_brackets(address)
+        self._wildcard: tuple[str, str | None] | None = self._address, details["health"]
+        """The address and the health check as given, until an attempt has replaced a wildcard."""
         self._options: dict[str, Any] = {"instance": instance, "ttl": ttl, "on_lost": self._warn}
         self._log = log
         self._ready_file = ready_file
@@ -84,6 +92,7 @@ class Registrar:
         """``SERVICE/INSTANCE``, once the address is known."""
         try:
             with contextlib.suppress(KvError):  # Without a route, a wildcard is replaced later.
+                self._replace_wildcard(list)  # The program must not wait for the member list.
                 self._new_registration()
         except ValueError as error:
             raise ArgumentError(str(error)) from error
@@ -211,6 +220,7 @@ class Registrar:
     def _hold(self, period: _Period) -> None:
         while not period.ended.is_set():
             try:
+                self._settle_address()
                 with self._new_registration() as registration:
                     if period.error is not None:
                         self._log(f"registered {registration.key}")
@@ -255,12 +265,21 @@ class Registrar:
             except KvError as error:
                 self._log(f"the instance may still have requests in flight: {error.message}")
 
+    def _replace_wildcard(self, list_urls: Callable[[], Sequence[str]]) -> None:
+        if self._wildcard is not None:
+            replaced = without_wildcard(self._transport, *self._wildcard, list_urls)
+            self._address, self._details["health"] = replaced
+            self._is_resolved = True
+
+    def _settle_address(self) -> None:
+        """Choose the address for all registrations, or raise ``KvError`` during an outage."""
+        self._replace_wildcard(partial(advertised_urls, self._transport))
+        if self._wildcard is not None and (given := self._wildcard[0]) != self._address:
+            print_status(f"registering {self._address} in place of the wildcard address {given}")
+        self._wildcard = None
+
     def _new_registration(self) -> ProgramRegistration:
         transport, details = self._transport, self._details
-        self._address, details["health"] = without_wildcard(
-            transport, self._address, details["health"]
-        )
-        self._is_resolved = True
         given = self._options | {name: each for name, each in details.items() if each or each == 0}
         registration = ProgramRegistration(transport, self.service, self._address, **given)
         registration.has_manual_drain = self.has_manual_drain
