@@ -12,7 +12,7 @@ import kvstore.types as t
 from kvstore.client.lease import PAUSE_SECONDS, RENEWALS_PER_TTL
 from kvstore.client.settings.config_view import is_unsupported
 from kvstore.client.settings.turns import Turns
-from kvstore.client.settings.workers import ExitHooks
+from kvstore.client.settings.workers import ExitHooks, announce_instances
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync import Transport
@@ -69,6 +69,7 @@ class ReportSender:
         if turns is not None:
             turns.attach(self._wakeup.set, transport.clock)
         _SENDERS[self] = os.getpid()
+        self._announce()
         if isinstance(transport, Transport):
             _exit_hooks()
         self._stop = transport.start(self._run)
@@ -113,6 +114,7 @@ class ReportSender:
         """
         if _SENDERS.pop(self, None) != os.getpid():
             return
+        self._announce()
         self._failure, self._closed = failure, True
         self._heartbeat.set_active(self, is_active=False)
         self._heartbeat.senders.remove(self)
@@ -123,6 +125,10 @@ class ReportSender:
             )
         finally:
             self._stop()
+
+    def _announce(self) -> None:
+        if self._heartbeat.may_be_worker:
+            announce_instances(sender.reporter for sender in _own_senders())
 
     async def _run(self, rest: Rest) -> None:
         del rest

@@ -1,6 +1,7 @@
 """Recognizes the worker processes of one program, and notices how a process exits."""
 
 import atexit
+import functools
 import hashlib
 import os
 import signal
@@ -8,10 +9,12 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
+
+import msgspec
 
 import kvstore.types as t
 
@@ -19,6 +22,11 @@ _AT_RANDOM: Final = 25
 """The auxiliary vector's 16 random bytes, which ``exec`` replaces and ``fork`` keeps."""
 _PF_FORKNOEXEC: Final = 0x40
 """The flag in ``/proc/PID/stat`` of a process that was forked and has not called ``exec``."""
+_INSTANCES_VARIABLE: Final = "_KVSTORE_INSTANCES"
+_INSTANCES_MAX: Final = 64
+"""How many instances a process announces, because the size of a variable is limited."""
+_WORKER_COMMANDS: Final = ("--multiprocessing-fork", "from multiprocessing.forkserver import main")
+"""Parts of the command lines of a spawned worker, and of a fork server and its workers."""
 _PLANNED_STATUSES: Final = (None, 0, 155, 128 + signal.SIGTERM, signal.SIGTERM - 256)
 """Success, Celery's status for a recycled worker, and two conventions for SIGTERM."""
 _UNWIND_SECONDS: Final = 5.0
@@ -27,8 +35,14 @@ _UNWIND_SECONDS: Final = 5.0
 
 def join_program(reporter: t.Reporter, sessions_in_use: Container[str]) -> None:
     """Make a new reporter part of its program's instance, if this process is a worker."""
-    secret = _program_secret() if reporter.name and not reporter.main_session else None
-    if secret is None:
+    if not reporter.name or reporter.main_session:
+        return
+    for layers, name, session in _parent_instances():
+        if layers == _layers_digest(reporter) and session not in sessions_in_use:
+            reporter.main_name, reporter.main_session = name, session
+            reporter.name = _with_pid(reporter.name)
+            return
+    if (secret := _program_secret()) is None:
         return
     # Clones of a machine share the secret, and one process may hold several instances.
     seeds = (repr((socket.gethostname(), reporter.prefixes, number)) for number in count())
@@ -48,6 +62,42 @@ def join_parent(reporter: t.Reporter) -> None:
     else:
         reporter.main_name, reporter.main_session = reporter.name, reporter.session
         reporter.name = _with_pid(reporter.name)
+
+
+def announce_instances(reporters: Iterable[t.Reporter]) -> None:
+    """Name this process's instances to the workers that ``multiprocessing`` starts from now on.
+
+    With ``forkserver`` and ``spawn``, a new interpreter imports the main module, and so opens its
+    settings again. At that time, it has received nothing from its parent but the environment.
+    """
+    _parent_instances()  # Read the variable before it is replaced.
+    instances = [
+        (_layers_digest(each), each.main_name, each.main_session)
+        if each.main_session
+        else (_layers_digest(each), each.name, each.session)
+        for each in reporters
+    ]
+    if instances:
+        os.environ[_INSTANCES_VARIABLE] = msgspec.json.encode(instances[:_INSTANCES_MAX]).decode()
+    else:
+        os.environ.pop(_INSTANCES_VARIABLE, None)
+
+
+@functools.cache
+def _parent_instances() -> list[tuple[str, str, str]]:
+    """Return the layers, name and session of each instance that a worker's parent has announced."""
+    # Any other child inherits the variable too, but is a program of its own.
+    if not any(marker in word for marker in _WORKER_COMMANDS for word in sys.orig_argv):
+        return []
+    try:
+        text = os.environ.get(_INSTANCES_VARIABLE, "[]")
+        return msgspec.json.decode(text, type=list[tuple[str, str, str]])
+    except ValueError:
+        return []
+
+
+def _layers_digest(reporter: t.Reporter) -> str:
+    return hashlib.blake2b(repr(reporter.prefixes).encode(), digest_size=8).hexdigest()
 
 
 def _with_pid(name: str) -> str:

@@ -44,19 +44,23 @@ def application(environ, start_response):
     start_response("200 OK", [])
     return [body]
 
+def work_briefly():
+    time.sleep(0.4)
+    work()
+
 settings = load()
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     while True:
-        context = multiprocessing.get_context("fork")
-        worker = context.Process(target=lambda: (time.sleep(0.4), work()))
+        context = multiprocessing.get_context(sys.argv[1])
+        worker = context.Process(target=work_briefly)
         worker.start()
         worker.join()
 """
 SURVIVOR = """
 import contextlib, sys, threading, kvstore
-from kvstore.client.recipes import workers
+from kvstore.client.settings import workers
 
 workers._UNWIND_SECONDS = 600
 changed = threading.Event()
@@ -71,7 +75,7 @@ GUNICORN = ["-m", "gunicorn", "--no-control-socket", "--workers=2", "--max-reque
 PROGRAMS = {
     "gunicorn": [*GUNICORN, "--chdir={directory}", "--bind={address}", "app"],
     "preload": [*GUNICORN, "--chdir={directory}", "--bind={address}", "--preload", "app"],
-    "multiprocessing": ["{directory}/app.py"],
+    **{method: ["{directory}/app.py", method] for method in ("fork", "forkserver", "spawn")},
 }
 
 
