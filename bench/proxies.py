@@ -253,6 +253,7 @@ def ours(store: str) -> Proxy:
         *(sys.executable, "-m", "kvstore.cli", "gateway", "--workers=1"),
         *(f"--listen={HOST}:16010", f"--listen=https://{HOST}:16011", f"--endpoints={store}"),
         *("--cert-file={directory}/tls.pem", "--key-file={directory}/tls.pem"),
+        "--data-dir={directory}/gateway",
     ]
     return Kvstore("kvstore", f"kvstore {KVSTORE_VERSION}", 16_010, command)
 

@@ -29,7 +29,7 @@ groups:
         --endpoints, user and certificates; its log has the error.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewaywithoutstore
 
-  # A restart without --data-dir resets the age, although the gateway then has no state at all.
+  # A restart without a saved copy resets the age, although the gateway then has no state at all.
   - alert: KvstoreGatewayOutdated
     expr: |
       kvstore_gateway_revision_age_seconds > 900

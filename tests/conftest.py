@@ -56,7 +56,7 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 # Tests of the default, a random order, remove this variable.
 os.environ["KVSTORE_ENDPOINT_ORDER"] = "listed"
 
-# Commands such as make-mirror save their state there, which must not outlast the run.
+# Commands such as run and gateway save their state there, which must not outlast the run.
 os.environ["XDG_STATE_HOME"] = tempfile.mkdtemp(prefix="kvstore-state-")
 atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
@@ -127,6 +127,15 @@ def pytest_runtest_makereport(
             report.outcome = "failed"
             report.longrepr = f"{reason}; REQUIRE_TOOLS=1 does not allow skipping this test"
     return report
+
+
+@pytest.fixture(autouse=True)
+def _own_state_directory() -> Iterator[None]:
+    """Keep a gateway from finding the copy of an earlier test that had the same ports."""
+    shared = os.environ["XDG_STATE_HOME"]
+    os.environ["XDG_STATE_HOME"] = os.path.join(shared, os.urandom(8).hex())
+    yield
+    os.environ["XDG_STATE_HOME"] = shared
 
 
 @pytest.fixture(autouse=True)

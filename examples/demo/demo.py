@@ -39,7 +39,8 @@ class Demo:
         self.statuses: list[int] = []
 
     def start(self, *command: str) -> None:
-        process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
+        variables = os.environ | {"XDG_STATE_HOME": str(self.folder)}
+        process = subprocess.Popen(command, stdout=self.log, stderr=self.log, env=variables)
         self.stack.enter_context(process)
         self.stack.callback(process.terminate)
 

@@ -1,9 +1,11 @@
 """Real node processes that tests can start, stop, pause and kill."""
 
+import atexit
 import os
 import re
 import shutil
 import signal
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from functools import cache, partial
@@ -78,6 +80,14 @@ def read_url(url: str, seconds: float = READY_SECONDS) -> bytes:
         raise
 
 
+@cache
+def _temporary_state() -> str:
+    """Keep the commands of a scenario that runs without pytest out of the home directory."""
+    path = tempfile.mkdtemp(prefix="kvstore-state-")
+    atexit.register(shutil.rmtree, path, ignore_errors=True)
+    return path
+
+
 def environment() -> dict[str, str]:
     """Return this process's environment without the variables that configure a node."""
     variables = {
@@ -85,6 +95,8 @@ def environment() -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith(("KVSTORE_", "ETCD_")) or name == "KVSTORE_ENDPOINT_ORDER"
     }
+    if "XDG_STATE_HOME" not in variables:
+        variables["XDG_STATE_HOME"] = _temporary_state()
     # No test trusts a public CA, and loading them all takes a sixth of a node's start.
     return variables | {"SSL_CERT_FILE": os.devnull}
 

@@ -1,6 +1,7 @@
 """The ``kvstore gateway`` command group and its default command, ``run``."""
 
 import asyncio
+import hashlib
 import logging
 import mmap
 import os
@@ -31,6 +32,7 @@ from kvstore.shared.runtime.fd_limits import raise_fd_limit, side_connections_ma
 from kvstore.shared.runtime.hangup import surviving_hangup, unblock_hangup
 from kvstore.shared.runtime.log_levels import LEVELS
 from kvstore.shared.runtime.portable import cpu_count
+from kvstore.shared.runtime.state_directory import state_directory
 lazy from kvstore.cli.serve.serve import loop_factory
 lazy from kvstore.gateway.discovery.dns_server import DnsSockets, open_dns_sockets
 lazy from kvstore.gateway.listeners import (
@@ -154,7 +156,8 @@ def gateway() -> None:
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory for a cache that lets the gateway start without the store.  [default: none]",
+    help="Directory for a cache that lets the gateway start without the store.  "
+    "[default: ~/.local/state/kvstore/gateway-PORT-ID]",
 )
 @click.option(
     "--access-log",
@@ -193,6 +196,7 @@ def run(
         client.transport.follow(tracker)
         # Not aconnect(), which would read the variables that the flags have overridden.
         make_store = async_store_factory(client.transport)
+        endpoints = [each.url for each in client.transport.endpoints]
     count = workers or cpu_count()
     from kvstore.gateway import worker  # noqa: PLC0415 - must load before the ports open
 
@@ -201,6 +205,7 @@ def run(
     listen = listen if listen or listen_public else [DEFAULT_ADDRESS]
     _check_writable(access_log, data_dir)
     shared, admin_sockets = _open_sockets(listen, listen_public, listen_metrics, tls, proxies)
+    data_dir = data_dir or _default_data_dir((*listen, *listen_public), endpoints)
     sockets = for_each_process(shared, count)
     log.info("serving on %s with %d processes", ", ".join((*listen, *listen_public)), count)
     if shutdown_delay is None:
@@ -308,6 +313,26 @@ def _check_writable(access_log: str, data_dir: Path | None) -> None:
             raise click.UsageError(f"--data-dir: {data_dir}: {error.strerror}") from error
         if not os.access(data_dir, os.W_OK):
             raise click.UsageError(f"--data-dir: {data_dir}: directory is not writable")
+
+
+def _default_data_dir(addresses: Sequence[str], endpoints: Sequence[str]) -> Path | None:
+    """Create the default data directory, or return None if that fails.
+
+    Its name depends on the endpoints, so that a gateway never serves another cluster's routes.
+    """
+    identity = ascii((sorted(addresses), sorted(endpoints)))
+    port = addresses[0].partition(",")[0].rpartition(":")[2]
+    path = state_directory() / f"gateway-{port}-{hashlib.sha256(identity.encode()).hexdigest()[:8]}"
+    try:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        log.warning(
+            "cannot create %s: %s; to start during an outage, pass a writable --data-dir",
+            path,
+            error.strerror,
+        )
+        return None
+    return path
 
 
 def _run_worker(

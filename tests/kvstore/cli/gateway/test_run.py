@@ -5,7 +5,7 @@ import socket
 import click
 import pytest
 
-from kvstore.cli.gateway.commands import own_sockets
+from kvstore.cli.gateway.commands import _default_data_dir, own_sockets
 from kvstore.cli.gateway.tls import tls_options
 from kvstore.gateway.listeners import for_each_process, open_sockets
 
@@ -48,3 +48,20 @@ def test_stopped_worker_leaves_no_open_socket():
     own.close()
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(address)
+
+
+def test_default_data_directory_is_private_to_one_gateway_and_cluster():
+    path = _default_data_dir(["https://a:443,proxy-protocol"], ["n1", "n2"])
+    assert path is not None
+    assert path.name.startswith("gateway-443-")
+    assert path.stat().st_mode & 0o777 == 0o700
+    assert path == _default_data_dir(["https://a:443,proxy-protocol"], ["n2", "n1"])
+    assert path != _default_data_dir(["https://b:443,proxy-protocol"], ["n1", "n2"])
+    assert path != _default_data_dir(["https://a:443,proxy-protocol"], ["staging"])
+
+
+def test_unwritable_default_data_directory_is_only_logged(tmp_path, monkeypatch, caplog):
+    (tmp_path / "file").touch()
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
+    assert _default_data_dir(["a:80"], ["n1"]) is None
+    assert "pass a writable --data-dir" in caplog.text
