@@ -44,6 +44,8 @@ class DefinitionOptions(NamedTuple):
     formats: Sequence[str] = ()
     promoted: str | None = None
     env_separator: str | None = None
+    keep_case: bool | None = None
+    expand: bool | None = None
     replaces: bool = False
 
 
@@ -135,6 +137,8 @@ def _combined(name: str, stored: Definition | None, options: DefinitionOptions) 
         stored.promoted if options.promoted is None else _completed(options.promoted),
         tuple(dict.fromkeys([*stored.formats, *options.formats])),
         "" if separator == SEPARATOR else separator,
+        keep_case=stored.keep_case if options.keep_case is None else options.keep_case,
+        expand=stored.expand if options.expand is None else options.expand,
     )
 
 

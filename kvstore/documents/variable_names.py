@@ -57,11 +57,12 @@ def split_separator(format_name: str) -> tuple[str, str]:
     return base, SEPARATOR if base == format_name else NESTED_SEPARATOR
 
 
-def variable_name(key: bytes, separator: str = SEPARATOR) -> bytes:
+def variable_name(key: bytes, separator: str = SEPARATOR, *, keep_case: bool = False) -> bytes:
     """Convert a relative key: ``db/host`` becomes ``DB_HOST``, or ``DB__HOST``."""
     if separator != SEPARATOR:
         key = _LEVEL.sub(separator.encode(), key)
-    return _PUNCTUATION.sub(b"_", key).upper()
+    name = _PUNCTUATION.sub(b"_", key)
+    return name if keep_case else name.upper()
 
 
 def is_variable_name(name: str) -> bool:

@@ -42,6 +42,8 @@ class Definition(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
         promoted: The layer that a promotion copies, if any.
         formats: The formats in which the service reads its merged document.
         env_separator: The text that joins the levels of a variable's name, unless the default.
+        keep_case: Whether the variables of ``run`` keep the case of their keys.
+        expand: Whether ``run`` replaces each ``${NAME}`` in its variables.
     """
 
     layers: tuple[str, ...]
@@ -49,6 +51,8 @@ class Definition(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_d
     promoted: str = ""
     formats: tuple[str, ...] = ("json",)
     env_separator: str = ""
+    keep_case: bool = False
+    expand: bool = False
 
     def layers_on(self, host: str) -> list[bytes]:
         """Return the layers of an instance. Without a host, omit those that need one."""

@@ -37,15 +37,18 @@ from kvstore.client.settings.turns import Turns
 from kvstore.documents.output import FORMATS, VARIABLE_FORMATS
 from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.variable_names import with_separator
+from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.access_monitor import AccessMonitor
 from kvstore.tools.programs.check_command import PLACEHOLDER
+from kvstore.tools.programs.delivery.default_cache import DefaultCache
 from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import Feed, Rejected, log, open_feed, wait_for_service
+from kvstore.tools.programs.program_record import ProgramRecord
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import without_ipv4_brackets
 from kvstore.tools.programs.start_file import StartFile
@@ -101,6 +104,16 @@ class _SignalType(click.ParamType[int]):
 @click.option("--env-prefix", default="", help="Prepend this to each variable name, such as APP_.")
 @separator_option
 @click.option(
+    "--keep-case",
+    is_flag=True,
+    help="Keep the case of keys in variable names, such as TF_VAR_db_password.",
+)
+@click.option(
+    "--expand",
+    is_flag=True,
+    help="Replace ${NAME} in a variable with the value of that key.",
+)
+@click.option(
     "--allow", multiple=True, metavar="NAME", help="Let a key set this protected variable."
 )
 @click.option(
@@ -120,8 +133,10 @@ class _SignalType(click.ParamType[int]):
     type=click.Path(dir_okay=False, readable=False),
     metavar="FILE",
     help="Keep the last accepted values in FILE, and start from them if the cluster is down or "
-    "COMMAND rejects its values.",
+    "COMMAND rejects its values.  [default: with --file or --dir, a hidden file beside them, "
+    "only for outages]",
 )
+@click.option("--no-cache", is_flag=True, help="Keep no default cache, and delete an existing one.")
 @click.option(
     "--ready",
     metavar="URL|COMMAND",
@@ -205,8 +220,11 @@ def run(
     format_name: str | None,
     env_prefix: str,
     env_separator: str,
+    keep_case: bool,
+    expand: bool,
     allow: tuple[str, ...],
     cache: str | None,
+    no_cache: bool,
     ready: str | None,
     listen_probes: str | None,
     max_down: str,
@@ -233,9 +251,17 @@ def run(
     check_host(host, uses_definition=not prefixes)
     format_name = _output_format(file, directory, format_name, env_separator, cache)
     has_files = bool(format_name)
-    if has_files and (env_prefix or (allow and format_name not in VARIABLE_FORMATS)):
-        mode, option = "--file" if file else "--dir", "--env-prefix" if env_prefix else "--allow"
-        raise click.UsageError(f"{mode} sets no variables; omit {option}")
+    variable_options = {
+        "--env-prefix": env_prefix,
+        "--allow": allow and format_name not in VARIABLE_FORMATS,
+        "--keep-case": keep_case,
+        "--expand": expand,
+    }
+    if has_files and (given := [name for name, value in variable_options.items() if value]):
+        mode = "--file" if file else "--dir"
+        raise click.UsageError(f"{mode} sets no variables; omit {given[0]}")
+    if cache and no_cache:
+        raise click.UsageError("--cache and --no-cache exclude each other; pass one")
     _check_reloading(options, has_files=has_files)
     if settings["address"] is not None or listen_probes is None:
         settings["min_drain"] = options.min_drain
@@ -247,9 +273,16 @@ def run(
     )
     # A registered instance is reported under the name of its registration.
     worker_of = service if service and registrar is None and not no_report else ""
+    source = prefixes or (service, host)
+    cache_path = _cache_path(cache, file, directory, source, no_cache=no_cache)
+    identity = (source, service, instance, settings["address"], ready, file, directory)
     # Probes get a response even while this waits for the cluster.
-    with _probes(listen_probes) as probes:
-        defined = None if prefixes else wait_for_service(client, service or "", host, cache=cache)
+    with _probes(listen_probes) as probes, _record(client, options, identity) as record:
+        defined = None
+        if not prefixes:
+            defined = wait_for_service(client, service or "", host, cache=cache_path)
+            keep_case = keep_case or defined.definition.keep_case
+            expand = expand or defined.definition.expand
         layers = layers_of(prefixes, optional, defined)
         prefixes = layers.prefixes
         separator = separator_of(defined, format_name or "env", env_separator)
@@ -260,7 +293,14 @@ def run(
             )
         elif directory is not None:
             files = _key_files(directory, prefixes, [cache, settings["ready_file"]])
-        variables = partial(_variables, name_prefix=env_prefix, allowed=allow, separator=separator)
+        variables = partial(
+            _variables,
+            name_prefix=env_prefix,
+            allowed=allow,
+            separator=separator,
+            keep_case=keep_case,
+            expand=expand,
+        )
         convert: Callable[[ConfigView], Values] = files.convert if files else variables
         with (
             instance_name(instance, no_report=no_report) as name,
@@ -269,7 +309,7 @@ def run(
                 prefixes,
                 name,
                 child,
-                cache=cache,
+                cache=cache_path,
                 turns=turns,
                 service=worker_of,
                 format_name=format_name,
@@ -299,6 +339,7 @@ def run(
                 service=worker_of,
                 probes=probes,
                 start_file=start_file,
+                record=record,
             ).run(view)
 
 
@@ -338,6 +379,40 @@ def _claimed(
         yield AccessMonitor(
             files.folder, child.credentials, feed.source.describe_access, child.worker_credentials
         )
+
+
+def _cache_path(
+    cache: str | None, file: str | None, directory: str | None, source: object, *, no_cache: bool
+) -> str | os.PathLike[str] | None:
+    """Return the cache file. Variables have no default one, which would put secrets on disk."""
+    if file is not None:
+        default = DefaultCache.of_file(Path(file))
+    elif directory is not None:
+        default = DefaultCache.of_folder(Path(directory), source)
+    else:
+        return cache
+    if cache is None and not no_cache:
+        return default.choose()
+    default.delete()
+    return cache
+
+
+def _record(
+    client: Client, options: RunOptions, identity: object
+) -> contextlib.AbstractContextManager[ProgramRecord | None]:
+    # No process outlives the first one of its container.
+    if not is_posix() or started_pid() == 1:
+        return contextlib.nullcontext()
+    endpoints = sorted(each.url for each in client.transport.endpoints)
+    folder = _working_directory()
+    return contextlib.closing(ProgramRecord((endpoints, folder, options.command, identity)))
+
+
+def _working_directory() -> str:
+    try:
+        return os.getcwd()
+    except FileNotFoundError:  # A deployment has deleted it.
+        return ""
 
 
 def _start_file(
@@ -409,9 +484,23 @@ def _probes(address: str | None) -> contextlib.AbstractContextManager[Probes | N
 
 
 def _variables(
-    view: ConfigView, *, name_prefix: str, allowed: tuple[str, ...], separator: str
+    view: ConfigView,
+    *,
+    name_prefix: str,
+    allowed: tuple[str, ...],
+    separator: str,
+    keep_case: bool,
+    expand: bool,
 ) -> dict[str, str]:
-    return variables_of(flat_keys(view, separator), name_prefix, allowed, separator)
+    return variables_of(
+        flat_keys(view, separator),
+        name_prefix,
+        allowed,
+        separator,
+        keep_case=keep_case,
+        expand=expand,
+        secrets=view.secret_values,
+    )
 
 
 def _check_file(file: str, directory: str | None, cache: str | None) -> None:

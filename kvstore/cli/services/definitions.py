@@ -63,6 +63,18 @@ lazy from kvstore.tools.common.readable import readable_ranges
     help="Separator of the levels in a variable's name.  [default: _]",
 )
 @click.option(
+    "--keep-case",
+    is_flag=True,
+    default=None,
+    help="Let the variables of 'kvstore run' keep the case of their keys.",
+)
+@click.option(
+    "--expand",
+    is_flag=True,
+    default=None,
+    help="Let 'kvstore run' replace ${NAME} in its variables.",
+)
+@click.option(
     "--replace", "replaces", is_flag=True, help="Ignore the stored definition, and start over."
 )
 @click.option("--force", is_flag=True, help="Store the definition even if this breaks a reader.")
@@ -131,6 +143,10 @@ def _write_table(definitions: Mapping[str, Definition]) -> None:
         formats = ", ".join(definition.formats)
         if definition.env_separator:
             formats += f" (separator {definition.env_separator})"
+        if definition.keep_case:
+            formats += " (keep case)"
+        if definition.expand:
+            formats += " (expand)"
         for layer in definition.layers:
             is_optional = layer in definition.optional or HOST in layer
             notes = ["optional" if is_optional else "required"]

@@ -54,6 +54,26 @@ class CachedView(msgspec.Struct, frozen=True):
     origin: str
 
 
+class DefaultCachePath(msgspec.Struct, frozen=True):
+    """The path of a cache that the user did not ask for, which therefore serves only in an outage.
+
+    Other users may be able to write to its folder, so a link or another user's file is not used.
+    """
+
+    path: Path
+
+    def __fspath__(self) -> str:
+        return str(self.path)
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+
+def is_own(status: os.stat_result) -> bool:
+    """Return whether a file belongs to this process's user. Windows has no such owners."""
+    return not hasattr(os, "geteuid") or status.st_uid == os.geteuid()
+
+
 class ConfigCache:
     """A cache file, which several processes may share. Failures are logged, and never raised.
 
@@ -75,6 +95,7 @@ class ConfigCache:
             raise ValueError("the path of the cache file must not be empty")
         # Absolute, because the process may change its directory.
         self.path = Path(path).absolute()
+        self.is_default = isinstance(path, DefaultCachePath)
         self._prefixes = list(prefixes)
         self._service = service
         self._definition = definition
@@ -168,7 +189,7 @@ class ConfigCache:
         _check_regular(self.path)
         _check_size(self.path.stat().st_size)
         try:
-            file = msgspec.json.decode(self.path.read_bytes(), type=_File)
+            file = msgspec.json.decode(self._read_bytes(), type=_File)
             if file.format != FORMAT:
                 raise ValueError(f"it has format {file.format}, and this version reads {FORMAT}")
             if zlib.crc32(file.content) != file.crc32:
@@ -176,6 +197,15 @@ class ConfigCache:
             return msgspec.json.decode(file.content, type=_Content)
         except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise ValueError("it is corrupt, or is not a cache file") from None
+
+    def _read_bytes(self) -> bytes:
+        with self.path.open("rb") as file:
+            status = os.fstat(file.fileno())
+            if self.is_default and not (
+                is_own(status) and os.path.samestat(status, self.path.lstat())
+            ):
+                raise ValueError("it is a link, or belongs to another user")
+            return file.read()
 
     def _encode(self, view: ConfigView) -> bytes:
         layers = [
@@ -199,7 +229,7 @@ class ConfigCache:
 
     def _write(self, data: bytes) -> None:
         """Replace the file, so that readers and a crash see all of the old or the new content."""
-        path = Path(os.path.realpath(self.path))
+        path = self.path if self.is_default else Path(os.path.realpath(self.path))
         _check_regular(path)
         _check_size(len(data))
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -20,7 +20,7 @@ from kvstore.client.settings.workers import join_parent, join_program
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.order import PAUSE_SECONDS_MAX
-from kvstore.client.transport.retry import is_access_denied
+from kvstore.client.transport.retry import is_access_denied, is_transient
 from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
 from kvstore.client.watch.status import FollowStatus, OnStatus
@@ -111,6 +111,7 @@ class BaseConfigFeed:
         self._cache = (
             None if cache is None else ConfigCache(cache, self._reporter.prefixes, name, definition)
         )
+        self._is_cache_default = self._cache is not None and self._cache.is_default
         self._outage = defined.outage if defined else None
         self._cache_thread = CacheThread(cache)
         self._accepted: ConfigView | None = None
@@ -190,7 +191,7 @@ class BaseConfigFeed:
             result = await reader.read()
         if isinstance(result, ConfigView):
             self._latest, self._is_fresh = result, True
-        elif is_access_denied(result):
+        elif is_access_denied(result) or (self._is_cache_default and not is_transient(result)):
             raise result
         else:
             self._status.report(result)
@@ -209,7 +210,7 @@ class BaseConfigFeed:
 
     def fall_back(self, rejected: ConfigView) -> ConfigView | None:
         """Return the cached view to start from instead of a rejected first view, if any."""
-        cached = None if rejected.is_cached else self._load()
+        cached = None if rejected.is_cached or self._is_cache_default else self._load()
         if cached is None or _is_copy(cached.view, rejected):
             return None
         if cached.view.cluster_id != rejected.cluster_id:
@@ -226,7 +227,7 @@ class BaseConfigFeed:
         """Return whether the cache has a view's values, so the application has accepted them."""
         if view.is_cached:
             return True
-        cached = self._load()
+        cached = None if self._is_cache_default else self._load()
         return cached is not None and _is_copy(cached.view, view)
 
     async def read_stable(self) -> ConfigView:

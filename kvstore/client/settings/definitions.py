@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 import kvstore.types as t
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.settings.brief_read import read_briefly
-from kvstore.client.settings.config_cache import ConfigCache
+from kvstore.client.settings.config_cache import ConfigCache, DefaultCachePath
 from kvstore.client.transport.base import Failover
-from kvstore.client.transport.retry import is_access_denied
+from kvstore.client.transport.retry import is_access_denied, is_transient
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.definitions import (
@@ -66,7 +66,9 @@ async def resolve_service(
         result = await read_briefly(transport, partial(fetch_definition, transport, name))
         if isinstance(result, Definition):
             definition = result
-        elif is_access_denied(result):
+        elif is_access_denied(result) or (
+            isinstance(cache, DefaultCachePath) and not is_transient(result)
+        ):
             raise result
         elif ErrorKind.UNDEFINED_SERVICE.matches(result):
             log.warning("using the definition in %s; %s", cache, result.message)

@@ -31,6 +31,7 @@ from kvstore.documents.variable_names import (
     with_separator,
 )
 from kvstore.tools.programs.feed import Rejected, merged_keys
+from kvstore.tools.programs.references import expanded
 from kvstore.util.quoting import command
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
@@ -135,6 +136,10 @@ def variables_of(
     name_prefix: str = "",
     allowed: Collection[str] = (),
     separator: str = SEPARATOR,
+    *,
+    keep_case: bool = False,
+    expand: bool = False,
+    secrets: Collection[bytes] = (),
 ) -> dict[str, str]:
     """Convert relative keys to variables: ``db/host`` becomes ``DB_HOST``.
 
@@ -143,15 +148,22 @@ def variables_of(
         name_prefix: Prepended to each name.
         allowed: Protected variables that a key may set.
         separator: Separates the levels of a name.
+        keep_case: Do not convert the names to uppercase.
+        expand: Replace each ``${NAME}`` with the value of that key.
+        secrets: The values of which an error must not quote any part.
 
     Raises:
         Rejected: A name is invalid, protected or ambiguous, or a value cannot be passed.
     """
+
+    def name_of(key: bytes | str) -> str:
+        name = variable_name(os.fsencode(key), separator, keep_case=keep_case)
+        return name_prefix + os.fsdecode(name)
+
     variables: dict[str, str] = {}
     sources: dict[str, bytes] = {}
-    total_bytes = 0
     for key, value in keys.items():
-        name = name_prefix + os.fsdecode(variable_name(key, separator))
+        name = name_of(key)
         _check_name(key, name, allowed)
         if sources.setdefault(name, key) != key:
             raise Rejected(
@@ -163,15 +175,23 @@ def variables_of(
                 f"key {quote_key(key)} contains a NUL byte, which a variable cannot hold; "
                 "encode the value, or use 'kvstore render'"
             )
-        size_bytes = len(name) + 1 + len(value)
+        variables[name] = without_newline(os.fsdecode(value))
+    if expand:
+        variables = expanded(variables, name_of, secrets, TOTAL_BYTES_MAX)
+    _check_sizes(variables, sources)
+    return variables
+
+
+def _check_sizes(variables: Mapping[str, str], sources: Mapping[str, bytes]) -> None:
+    total_bytes = 0
+    for name, value in variables.items():
+        size_bytes = len(name) + 1 + len(os.fsencode(value))
         total_bytes += size_bytes
         if size_bytes > VARIABLE_BYTES_MAX or total_bytes > TOTAL_BYTES_MAX:
             raise Rejected(
-                f"key {quote_key(key)} exceeds the limit of 128 KiB per variable or 1 MiB in "
-                "total; use a narrower --prefix, or 'kvstore render'"
+                f"key {quote_key(sources[name])} exceeds the limit of 128 KiB per variable or "
+                "1 MiB in total; use a narrower --prefix, or 'kvstore render'"
             )
-        variables[name] = without_newline(os.fsdecode(value))
-    return variables
 
 
 def _check_name(key: bytes, name: str, allowed: Collection[str]) -> None:

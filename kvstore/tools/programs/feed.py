@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -77,7 +78,7 @@ def wait_for_service(
     host: str | None,
     wait_seconds: float = START_SECONDS,
     *,
-    cache: str | None = None,
+    cache: str | os.PathLike[str] | None = None,
 ) -> DefinedService:
     """Return a service's layers, once the cluster or the cache file provides them.
 
@@ -100,7 +101,7 @@ def open_feed(
     process: ChildProcess,
     wait_seconds: float = START_SECONDS,
     *,
-    cache: str | None = None,
+    cache: str | os.PathLike[str] | None = None,
     turns: Turns | None = None,
     service: str = "",
     is_optional: bool = False,

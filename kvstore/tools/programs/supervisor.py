@@ -36,6 +36,7 @@ from kvstore.tools.programs.machine.effects import (
 )
 from kvstore.tools.programs.machine.state import Phase, Settings, State, Version
 from kvstore.tools.programs.machine.steps import Machine
+from kvstore.tools.programs.program_record import ProgramRecord
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.start_file import StartFile, digest_of_view
 
@@ -84,6 +85,7 @@ class Supervisor:
         service: The service that reports name if the command is not registered.
         probes: Receives the results for the service manager's probes.
         start_file: Counts the starts that do not finish.
+        record: Names the command for a successor, and finds that of a killed predecessor.
         clock: Returns the monotonic time.
     """
 
@@ -101,6 +103,7 @@ class Supervisor:
         service: str = "",
         probes: Probes | None = None,
         start_file: StartFile | None = None,
+        record: ProgramRecord | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._options = options
@@ -114,6 +117,7 @@ class Supervisor:
         self._access = access
         self._probes = probes
         self._start_file = start_file
+        self._record = record
         self._is_in_service = False
         """Whether the command has been ready since it started, and is not about to be stopped."""
         self._service = service
@@ -388,11 +392,16 @@ class Supervisor:
         if not self._child.is_running:
             self._act(Action.DEREGISTER)
         self._child.stop()
+        # Not earlier, so that an orphan keeps serving until there are values to replace it with.
+        if self._record is not None and self._child.pid is None and self._child.sleep(0):
+            self._record.stop_orphans(self._options.stop_signal, self._options.stop_seconds)
         self._write(version)
         try:
             self._child.start(self._options.command, self._variables(version))
         except ToolError as error:
             raise Rejected(error.message) from error
+        if self._record is not None and self._child.pid is not None:
+            self._record.save(self._child.pid)
 
     def _write(self, version: Version) -> None:
         """Update the files that the command reads, if it has any."""

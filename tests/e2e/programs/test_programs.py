@@ -377,3 +377,24 @@ def test_sigterm_right_after_the_first_report_removes_it(
     assert (result.returncode, result.stdout) == (code, b"reported\n"), result.stderr
     with cluster.client() as client:
         assert client.call(t.calls.ROLLOUT_STATUS, t.RolloutStatusRequest(b"app/")).instances == []
+
+
+def test_new_run_replaces_the_program_of_a_killed_one(db: Store, start: Start) -> None:
+    (port,) = free_ports(1)
+    arguments = ("run", "--prefix=app/", "--", sys.executable, "-c", SERVER, str(port))
+
+    def serves(mode: bytes) -> bool:
+        with contextlib.suppress(OSError, HTTPException):
+            return read_url(f"http://{HOST}:{port}/", 5) == mode
+        return False
+
+    db.put("app/mode", "old")
+    first = start(*arguments)
+    wait_for("the program serves", lambda: serves(b"old"), WAIT_SECONDS)
+    first.process.kill()
+    first.process.wait()
+    assert serves(b"old")
+    db.put("app/mode", "new")
+    second = start(*arguments)
+    wait_for("the new program serves", lambda: serves(b"new"), WAIT_SECONDS)
+    assert "the program of a 'kvstore run' that was killed" in second.output()

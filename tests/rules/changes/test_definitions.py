@@ -164,3 +164,10 @@ def test_list_shows_definitions_and_names_invalid_ones(site):
     assert (row["service"], row["formats"]) == ("shop", ["yaml"])
     with pytest.raises(RejectedError, match="kvstore service add blog"):
         site.cli("service list blog --definitions")
+
+
+def test_settings_of_variables_are_stored_over_rest(site):
+    by_rest(site, "shop", keep_case=True, expand=True)
+    by_rest(site, "shop", expand=False)
+    assert stored(site)["keep_case"] is True
+    assert "expand" not in stored(site)

@@ -31,6 +31,8 @@ class DefinitionFields(Body):
     promoted: str | None = None
     formats: tuple[str, ...] = ()
     env_separator: str | None = None
+    keep_case: bool | None = None
+    expand: bool | None = None
 
     example: ClassVar[dict[str, Any]] = {"formats": ["yaml"]}
 
@@ -46,6 +48,8 @@ class ServiceDefinition(msgspec.Struct):
     promoted: str
     formats: tuple[str, ...]
     env_separator: str
+    keep_case: bool
+    expand: bool
     marked: list[str]
     warnings: list[str]
 

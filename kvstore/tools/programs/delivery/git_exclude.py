@@ -14,6 +14,7 @@ from kvstore.tools.programs.permissions import DiskFile
 
 PATTERNS: Final = (
     b".*.kvstore-*",
+    b".kvstore-cache-*",
     b".kvstore-files",
     b".kvstore-lock",
     b".kvstore-stage-*",

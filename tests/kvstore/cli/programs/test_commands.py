@@ -1,5 +1,7 @@
 """``run`` and ``render --once`` against an in-memory server."""
 
+import os
+
 import pytest
 
 from kvstore.client import Client
@@ -41,6 +43,8 @@ def test_run_passes_layers_and_forwards_the_exit_code(keys, run):
         (["--service=a/b", "--address=host:1"], "without '/'"),
         (["--ready=localhost:80"], "has no scheme"),
         (["--max-down=0"], "--max-down"),
+        (["--file=.env", "--expand"], "--file sets no variables; omit --expand"),
+        (["--dir=conf", "--keep-case"], "--dir sets no variables; omit --keep-case"),
     ],
 )
 def test_invalid_options_fail_before_the_command_runs(keys, run, options, message):
@@ -106,3 +110,34 @@ def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
     keys.put("a/port", "eighty")
     code, _, error = run(*arguments, "--format=yaml", "out")
     assert (code, "/port" in error, (tmp_path / "out").read_text()) == (1, True, expected)
+
+
+def test_options_and_a_definition_choose_how_variables_are_read(keys, run):
+    keys.put("a/TF_VAR_url", "${db_host}:${port}")
+
+    def value(name, *options):
+        return run("run", "--service=web", *options, "printenv", name)[1].decode()
+
+    assert run("service", "add", "web", "--prefix=a", "--prefix=b")[0] == 0
+    assert value("TF_VAR_URL") == "${db_host}:${port}\n"
+    assert value("TF_VAR_URL", "--expand") == "größe; $(x):80\n"
+    assert value("TF_VAR_url", "--keep-case") == "${db_host}:${port}\n"
+    assert run("service", "add", "web", "--keep-case")[0] == 0
+    assert "(keep case) (expand)" in run("service", "add", "web", "--expand")[1].decode()
+    assert value("TF_VAR_url") == "größe; $(x):80\n"
+
+
+def test_render_retries_the_reload_of_a_first_file_that_passed_its_check(keys, run, tmp_path):
+    # The second reload ends the command.
+    reload = "test -e tried && kill $PPID || ! touch tried"
+    arguments = ("render", "--format=json", "--prefix=a/", "--check=test -s {}")
+    assert run(*arguments, "once", "--once", "--reload=false")[0] == 1
+    assert run(*arguments, "out", f"--reload={reload}")[0] == 0
+    assert (tmp_path / "out").read_text() == (tmp_path / "once").read_text()
+
+
+def test_run_records_its_program_until_it_exits(keys, run):
+    script = 'until ls "$XDG_STATE_HOME"/kvstore/run/*.json 2>/dev/null; do sleep 0.05; done'
+    code, output, _ = run("run", "--prefix=a/", "sh", "-c", script)
+    assert code == 0
+    assert not os.path.exists(output.strip())
