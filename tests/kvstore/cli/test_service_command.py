@@ -32,7 +32,7 @@ def ran(monkeypatch, db):
     """Record the registered instances while the command runs and after it is signaled."""
     snapshots = []
 
-    def start(command, _variables):
+    def start(command, _variables, **_):
         snapshots.append((command, db.instances("web")))
         process = SimpleNamespace(returncode=None)
 
