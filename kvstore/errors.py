@@ -314,6 +314,7 @@ class ErrorKind(enum.Enum):
     UNDEFINED_SERVICE = (Code.FAILED_PRECONDITION, "kvstore: undefined service")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
+    TEAM_LIMIT_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: team limit exceeded")
     CHECK_TIMED_OUT = (
         Code.RESOURCE_EXHAUSTED,
         "kvstore: the member could not check the change in time, so nothing was written",

@@ -3,14 +3,15 @@
 Team ``shop`` owns the names that start with ``shop.``. Onboarding takes several calls, and grants
 ``services/shop.`` last. A role that has this permission is therefore complete, and a repeated run
 leaves its permissions and policies as root has adjusted them. Without it, the run is resumed.
-A role that is older than service definitions has no permission on them, and gets that one.
+An upgrade gives a team of an earlier release what it lacks, and stores its limits last.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import asdict, replace
 
 from kvstore import types as t
 from kvstore.changes.permissions import check_root
@@ -18,12 +19,19 @@ from kvstore.client import Client, prefix_end
 from kvstore.tools.errors import ToolError
 from kvstore.types import calls
 from kvstore.types.definitions import DEFINITIONS
-from kvstore.types.prefixes import CONSUMERS, GATEWAYS, ROUTES, SERVICES
-from kvstore.types.teams import admin_permission, admin_prefixes, team_prefixes
+from kvstore.types.prefixes import GATEWAYS, ROUTES, SERVICES
+from kvstore.types.teams import (
+    DEFAULT_LIMITS,
+    OWNED_FOLDERS,
+    admin_permission,
+    admin_prefixes,
+    limits_key,
+    team_prefixes,
+)
 from kvstore.util.quoting import command, escape_bytes, escape_text
 
 QUOTA_BYTES: Final = 10_000_000
-"""The default quota of a team's configuration, and of its secrets.
+"""The default quota of each of a team's prefixes, except that of its registrations.
 
 It is well below the 100 MB that ``init`` recommends for all of ``config/``, which teams share.
 """
@@ -31,7 +39,6 @@ GROUPS_CLAIM: Final = "groups"
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 """A DNS label, because service names are host names. Without dots, no team's prefix has another."""
-_OWNED: Final = (b"config/", b"secrets/", ROUTES, CONSUMERS, DEFINITIONS, SERVICES)
 _SHARED: Final = (b"config/base/", ROUTES, GATEWAYS, SERVICES)
 _ADMIN_FORMAT: Final = 9
 
@@ -50,7 +57,7 @@ def role_of(team: str) -> str:
 
 def owned_prefixes(team: str) -> list[bytes]:
     """Return the prefixes that a team administers, from its configuration to its services."""
-    return [folder + team.encode() + b"." for folder in _OWNED]
+    return [folder + team.encode() + b"." for folder in OWNED_FOLDERS]
 
 
 def team_permissions(team: str) -> list[t.Permission]:
@@ -61,10 +68,11 @@ def team_permissions(team: str) -> list[t.Permission]:
 
 def team_policies(team: str, quota_bytes: int = QUOTA_BYTES) -> list[t.Policy]:
     """Return a new team's policies. They have no schema, which the team could not replace."""
-    config, secrets, *_ = owned_prefixes(team)
+    config, secrets, *documents, _ = owned_prefixes(team)
     return [
         t.Policy(config, quota_bytes=quota_bytes),
         t.Policy(secrets, quota_bytes=quota_bytes, secret=True),
+        *(t.Policy(each, quota_bytes=QUOTA_BYTES) for each in documents),
     ]
 
 
@@ -125,6 +133,8 @@ def add_team(
     leads: Sequence[str] = (),
     groups: Sequence[Group] = (),
     quota_bytes: int | None = None,
+    limits: Mapping[str, int] = frozendict(),
+    upgrade: bool = False,
 ) -> bool:
     """Onboard a team, and return whether it is new. An existing one gets only what is given.
 
@@ -134,6 +144,8 @@ def add_team(
         leads: Existing users who get the team's role.
         groups: Groups whose members get the role.
         quota_bytes: Replaces the quota of the configuration and of the secrets; 0 for none.
+        limits: Replaces some of its ``TeamLimits``.
+        upgrade: Whether an existing team gets the quotas, limits and grants that are new.
 
     Raises:
         ToolError: See ``check_team``. Nothing was changed.
@@ -141,19 +153,26 @@ def add_team(
     is_new, role = not check_team(client, team, groups), role_of(team)
     for lead in leads:
         client.user_get(lead)
-    for policy in team_policies(team):
+    config, secrets, *documents = team_policies(team)
+    for policy in (config, secrets):
         if is_new:
             _add_rules(client, policy)
         if quota_bytes is not None:
             client.policy_update(policy.prefix, quota_bytes=quota_bytes)
+    for policy in documents if is_new or upgrade else ():
+        _add_rules(client, policy)
+    if upgrade and not is_new:
+        _add_grants(client, team)
+    stored = stored_limits(client, team)
+    wanted = {**(asdict(DEFAULT_LIMITS) if is_new or upgrade else {}), **stored, **limits}
+    if wanted != stored:
+        client.put(limits_key(f"{team}."), msgspec.json.encode(wanted))
     if is_new:
         if role not in client.role_list().roles:
             client.role_add(role)
         for permission in team_permissions(team):
             grant = t.AuthRoleGrantPermissionRequest(role, permission)
             client.call(calls.ROLE_GRANT_PERMISSION, grant)
-    else:
-        _grant_definitions(client, team)
     for lead in leads:
         if role not in client.user_get(lead).roles:
             client.user_grant_role(lead, role)
@@ -162,12 +181,31 @@ def add_team(
     return is_new
 
 
-def _grant_definitions(client: Client, team: str) -> None:
-    """Give an existing team its definitions, unless root has decided its access to any of them."""
-    role, prefix = role_of(team), DEFINITIONS + team.encode() + b"."
-    if not any(each.key.startswith(prefix) for each in client.role_get(role).perm):
-        grant = t.AuthRoleGrantPermissionRequest(role, admin_permission(prefix))
-        client.call(calls.ROLE_GRANT_PERMISSION, grant)
+def stored_limits(client: Client, team: str) -> dict[str, int]:
+    """Return the limits that are set for a team. Members ignore an invalid record, too."""
+    records = client.get(limits_key(f"{team}.")).kvs
+    try:
+        return msgspec.json.decode(records[0].value, type=dict[str, int]) if records else {}
+    except msgspec.DecodeError:
+        return {}
+
+
+def is_upgraded(client: Client, team: str) -> bool:
+    """Return whether a team was created or upgraded by this release."""
+    return stored_limits(client, team).keys() >= asdict(DEFAULT_LIMITS).keys()
+
+
+def _add_grants(client: Client, team: str) -> None:
+    """Grant the definitions and all services, except where root has decided the team's access."""
+    role, definitions = role_of(team), DEFINITIONS + team.encode() + b"."
+    granted = [each.key for each in client.role_get(role).perm]
+    missing = []
+    if not any(each.startswith(definitions) for each in granted):
+        missing.append(admin_permission(definitions))
+    if SERVICES not in granted:
+        missing.append(t.Permission(t.PermissionType.READ, SERVICES, prefix_end(SERVICES)))
+    for permission in missing:
+        client.call(calls.ROLE_GRANT_PERMISSION, t.AuthRoleGrantPermissionRequest(role, permission))
 
 
 def _add_rules(client: Client, policy: t.Policy) -> None:

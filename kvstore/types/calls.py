@@ -398,7 +398,7 @@ DRAIN_STATUS: Final = Rpc(
 SERVICE_HEALTH: Final = Rpc(
     "service_health", t.ServiceHealthRequest, t.ServiceHealthResponse, Shape.UNARY,
     rpc="/kvstorepb.Discovery/ServiceHealth", path="/discovery/services", rest=(),
-    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    access=Access.FILTERED, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 

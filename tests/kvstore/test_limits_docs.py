@@ -29,6 +29,7 @@ from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.lease import lessor
 from kvstore.store.watch.limits import WatchLimits
 from kvstore.types import BATCH_CHANGES_MAX, DOCUMENT_LEAVES_MAX
+from kvstore.types.teams import DEFAULT_LIMITS
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "reference/limits.md").read_text() + (DOCS / "internals/buffers.md").read_text()
@@ -123,6 +124,7 @@ DEFAULTS: dict[str, int | str] = {
     ),
     "Queue of routine reports, and of other changed ones": size(report_writer.QUEUE_BYTES_MAX),
     "Parsed layers, by a generous estimate": size(layer_cache.BYTES_MAX),
+    **{f"`{name}`": getattr(DEFAULT_LIMITS, name) for name in DEFAULT_LIMITS.__struct_fields__},
     "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),
     "HTTP/2 frame": size(frames.FRAME_BYTES_MAX),
     "HTTP/2 receive window": size(h2.WINDOW_IN_BYTES),

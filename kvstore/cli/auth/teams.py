@@ -1,5 +1,7 @@
 """The ``kvstore team`` commands."""
 
+import re
+
 import click
 
 from kvstore.cli.auth.access_options import warn_if_unenforced
@@ -7,9 +9,18 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, counted, write_table
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client, prefix_end
-from kvstore.tools.teams import QUOTA_BYTES, Group, add_team, check_team, owned_prefixes, role_of
+from kvstore.tools.teams import (
+    QUOTA_BYTES,
+    Group,
+    add_team,
+    check_team,
+    owned_prefixes,
+    role_of,
+    stored_limits,
+)
 from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import GATEWAY
+from kvstore.types.teams import TeamLimits
 from kvstore.util.sizes import format_size, size_bytes
 
 
@@ -45,6 +56,16 @@ def _quota(text: str) -> int:
     return size
 
 
+def _limit(text: str) -> tuple[str, int]:
+    name, _, value = text.partition("=")
+    if name not in TeamLimits.__struct_fields__:
+        names = ", ".join(TeamLimits.__struct_fields__)
+        raise click.BadParameter(f"unknown limit {name!r}; expected one of {names}")
+    if not re.fullmatch(r"[0-9]{1,15}", value):
+        raise click.BadParameter(f"{text!r} is not NAME=NUMBER, such as instances=50000")
+    return name, int(value)
+
+
 @team.command(forms=("simple",))
 @click.argument("name")
 @click.option("--lead", metavar="USER", help="Give this user the role. A new user is created.")
@@ -64,6 +85,20 @@ def _quota(text: str) -> int:
     help="Limit the team's configuration, and its secrets; 0 for none.  "
     f"[default for a new team: {format_size(QUOTA_BYTES, decimal=True)}]",
 )
+@click.option(
+    "--limit",
+    "limits",
+    type=_limit,
+    multiple=True,
+    metavar="NAME=NUMBER",
+    help=f"Set one of the limits {', '.join(TeamLimits.__struct_fields__)}; 0 for none. "
+    "Repeatable.",
+)
+@click.option(
+    "--upgrade",
+    is_flag=True,
+    help="Give a team of an earlier release the quotas, limits and permissions that it lacks.",
+)
 @client_command
 def add(
     client: Client,
@@ -71,15 +106,17 @@ def add(
     lead: str | None,
     group: Group | None,
     quota: int | None,
+    limits: tuple[tuple[str, int], ...],
     *,
     password_stdin: bool,
+    upgrade: bool,
 ) -> None:
     """Create the role team-NAME, which owns the names that start with NAME and a dot.
 
     For team shop, the role administers config/shop.*, secrets/shop.*, and the services, their
     definitions, and the routes, consumers, groups and tokens named shop.*. It also reads
     config/base/, all services and routes, and the gateways' status. An existing team gets only the
-    options that you give, and its definitions if it has no permission on them.
+    options that you give.
     """
     if lead == "" or (password_stdin and lead is None):
         raise click.UsageError("give the lead's user name with --lead")
@@ -92,13 +129,23 @@ def add(
     elif password_stdin:
         print(f"User {cell(lead)} exists, and keeps their password")
     leads = [lead] if lead else []
-    is_new = add_team(client, name, leads=leads, groups=groups, quota_bytes=quota)
+    is_new = add_team(
+        client,
+        name,
+        leads=leads,
+        groups=groups,
+        quota_bytes=quota,
+        limits=dict(limits),
+        upgrade=upgrade,
+    )
     print(f"Team {name} {'created' if is_new else 'exists'}, with the role {role_of(name)}")
     if lead:
         print(f"User {cell(lead)} has the role")
     if group:
         print(f"Group {cell(group.name)} of issuer {cell(group.issuer)} has the role")
     _print_prefixes(client, name)
+    shown = [f"{cell(limit)}={value}" for limit, value in stored_limits(client, name).items()]
+    print(f"Limits: {' '.join(shown) or 'none; add them with --upgrade'}")
 
 
 def _print_prefixes(client: Client, name: str) -> None:

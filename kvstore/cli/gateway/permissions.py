@@ -50,13 +50,13 @@ def read_prefixes(
     ``is_routing`` requires all routes, which affect each other, and some services.
 
     Raises:
-        KvError: The user may read none of the prefixes, or not enough for routing.
+        KvError: The user may not read enough for routing.
     """
     ranges = {prefix: readable_ranges(store, prefix) for prefix in prefixes}
     partial = [prefix for prefix, parts in ranges.items() if parts != [range_of(prefix)]]
     for prefix in partial:
         is_needed = prefix == ROUTES_TEXT or (prefix == SERVICES_TEXT and not ranges[prefix])
-        if (is_routing and is_needed) or not any(ranges.values()):
+        if is_routing and is_needed:
             with reading(prefix):
                 raise ErrorKind.PERMISSION_DENIED.error()
     if partial:

@@ -382,10 +382,8 @@ def _permitted_instances(client: Client) -> tuple[list[Item], int]:
     except KvError as error:
         if error != DENIED:
             raise
-        if not (parts := readable_ranges(Store(client.transport), SERVICES_TEXT)):
-            raise
     items, revision = [], 0
-    for part in parts:
+    for part in readable_ranges(Store(client.transport), SERVICES_TEXT):
         lookup = Lookup(client.transport, *part, revision=revision)
         items += run(lookup.all())
         revision = lookup.revision

@@ -1,6 +1,7 @@
 """The Lease service: Grant, Revoke, KeepAlive, TimeToLive, Leases."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from kvstore import types as t
@@ -10,6 +11,7 @@ from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.authorization import STALE
+from kvstore.member.rpc.ownership.limits import lease_rejection
 from kvstore.member.rpc.policy.rollout_rules import check_rollout_rules
 from kvstore.store.auth.authorize import ANONYMOUS, Identity
 from kvstore.store.commands import Kind, WriteMetadata
@@ -39,18 +41,32 @@ class LeaseHandlers:
         A zero ID and a TTL below the minimum are replaced before proposing, so that all members
         grant the same lease.
         """
+        self._backend.admit(request, caller, reply, partial(self._grant, request, caller, reply))
 
-        def admitted(identity: Identity) -> None:
-            if self._backend.machine.would_exceed(request_cost(request)):
-                self._alarms.raise_own(t.AlarmType.NOSPACE)
-                reply(ErrorKind.NO_SPACE.error())
-                return
+    def _grant(
+        self,
+        request: t.LeaseGrantRequest,
+        caller: CallContext,
+        reply: Reply[t.LeaseGrantResponse],
+        identity: Identity,
+        *,
+        is_current: bool = False,
+    ) -> None:
+        backend = self._backend
+        if error := lease_rejection(backend.machine, identity.user, backend.config.quota_bytes):
+            if is_current:
+                reply(error)
+            else:
+                # A lease may just have been revoked, or the limit raised.
+                again = partial(self._grant, request, caller, reply, identity, is_current=True)
+                backend.read(caller, reply, again)
+        elif backend.machine.would_exceed(request_cost(request)):
+            self._alarms.raise_own(t.AlarmType.NOSPACE)
+            reply(ErrorKind.NO_SPACE.error())
+        else:
             lease = request.ID or self.manager.new_id()
-            seconds = max(request.TTL, self.manager.seconds_min)
-            body = t.LeaseGrantRequest(seconds, lease)
-            self._backend.propose(Kind.LEASE_GRANT, body, caller, reply, identity=identity)
-
-        self._backend.admit(request, caller, reply, admitted)
+            body = t.LeaseGrantRequest(max(request.TTL, self.manager.seconds_min), lease)
+            backend.propose(Kind.LEASE_GRANT, body, caller, reply, identity=identity)
 
     def lease_revoke(
         self,

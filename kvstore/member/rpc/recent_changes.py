@@ -54,7 +54,7 @@ class RecentChanges:
         self._machine = machine
         self._request = request
         self._readable = read_coverage(machine.auth, identity)
-        self._visibility = Visibility(self._readable)
+        self._visibility = Visibility(machine.auth, identity)
         self._lists_all = request.all_keys or request.prefix.startswith(t.SYSTEM_PREFIX)
         self._versions = RecentVersions(
             store, request.since, start, request.prefix, all_keys=self._lists_all

@@ -13,7 +13,7 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.auth.authorize import Identity, read_coverage, readable_below
+from kvstore.store.auth.authorize import Identity, readable_below
 from kvstore.store.mvcc.compaction import Pin
 from kvstore.store.mvcc.keyrange import Area, prefix_end
 from kvstore.store.mvcc.search import Search
@@ -159,7 +159,7 @@ class SearchHandlers:
 
     def _forbidden(self, prefix: bytes, identity: Identity) -> list[str]:
         """Return the ``skipped`` field that follows from the caller's permissions."""
-        return Visibility(read_coverage(self._backend.machine.auth, identity)).skipped(prefix)
+        return Visibility(self._backend.machine.auth, identity).skipped(prefix)
 
     def _areas(
         self, request: t.ChildrenRequest | t.SearchRequest, identity: Identity

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from kvstore.errors import CommandError
-from kvstore.store.apply.snapshot_format import FORMAT
+from kvstore.store.apply.snapshot_format import FORMAT, FORMAT_WITH_TEAM_SHARES
 from kvstore.store.auth.store import AuthBody, token_error
 from kvstore.store.commands import (
     AuthToken,
@@ -123,7 +123,8 @@ def _issue_token(state: ReplicatedState, body: AuthToken, index: int) -> Authent
 
 def _apply_auth(state: ReplicatedState, body: AuthBody) -> Record:
     """Apply an auth command and revoke the tokens that it invalidates."""
-    response = state.auth.apply(body)
+    has_teams = state.state_format >= FORMAT_WITH_TEAM_SHARES
+    response = state.auth.apply_by_team(body) if has_teams else state.auth.apply(body)
     if isinstance(body, AuthUserDeleteRequest | AuthUserChangePasswordRequest):
         state.tokens.forget_user(body.name)
     elif isinstance(body, AuthDisableRequest):

@@ -57,6 +57,8 @@ from typing import Final
 
 FORMAT: Final = 10
 """The newest supported format."""
+FORMAT_WITH_TEAM_SHARES: Final = 10
+"""Leases have a team, and a change of one team's tokens outdates no other identity."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The format of the early builds of 0.1.0, in which every state starts."""
 

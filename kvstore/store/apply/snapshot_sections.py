@@ -16,7 +16,7 @@ from kvstore.store.commands import ServiceToken
 from kvstore.store.mvcc.policy_changes import EVERY_KEY
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.revision_log import Attribution
-from kvstore.types import KeyValue, MemberId, Policy, TrustedIssuer
+from kvstore.types import KeyValue, LeaseId, MemberId, Policy, TrustedIssuer
 
 if TYPE_CHECKING:
     from kvstore.store.apply.state import ReplicatedState
@@ -141,6 +141,23 @@ def _load_hints(state: ReplicatedState, rows: Sequence[Any]) -> None:
         state.store.hints.add(*row)
 
 
+def _export_lease_teams(state: ReplicatedState) -> Iterator[Row]:
+    return state.lessor.export_teams()
+
+
+def _load_lease_teams(state: ReplicatedState, rows: Sequence[Any]) -> None:
+    for lease_id, team in msgspec.convert(rows, list[tuple[LeaseId, str]]):
+        state.lessor.assign(lease_id, team)
+
+
+def _export_auth_revisions(state: ReplicatedState) -> Sequence[Row]:
+    return list(state.auth.changed_at.items())
+
+
+def _load_auth_revisions(state: ReplicatedState, rows: Sequence[Any]) -> None:
+    state.auth.changed_at.update(msgspec.convert(rows, list[tuple[str, int]]))
+
+
 SECTIONS: Final = {
     "policy_revision": Section(_export_policy_revision, _load_policy_revision),
     "policy_changes": Section(_export_policy_changes, _load_policy_changes),
@@ -150,4 +167,6 @@ SECTIONS: Final = {
     "tokens": Section(_export_tokens, _load_tokens),
     "issuers": Section(_export_issuers, _load_issuers),
     "hints": Section(_export_hints, _load_hints),
+    "lease_teams": Section(_export_lease_teams, _load_lease_teams),
+    "auth_revisions": Section(_export_auth_revisions, _load_auth_revisions),
 }

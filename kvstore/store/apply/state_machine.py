@@ -37,7 +37,7 @@ from kvstore.store.apply.rolling_hash import (
     extend_by_version,
     extend_by_versions,
 )
-from kvstore.store.apply.snapshot_format import FORMAT_WITHOUT_TIMES
+from kvstore.store.apply.snapshot_format import FORMAT_WITH_TEAM_SHARES, FORMAT_WITHOUT_TIMES
 from kvstore.store.apply.snapshot_writer import Capture
 from kvstore.store.apply.state import ReplicatedState
 from kvstore.store.auth.authorize import authorize, permits_plain_puts
@@ -414,6 +414,9 @@ class StateMachine(ReplicatedState):
                 self._check_puts_allowed()
                 lease = self.lessor.grant(LeaseId(body.ID), body.TTL, now, entry.index)
                 self.expiries.on_grant(lease.id, command.user)
+                has_teams = command.user and self.state_format >= FORMAT_WITH_TEAM_SHARES
+                if has_teams and (team := self.auth.team_of_user(command.user)):
+                    self.lessor.assign(lease.id, team)
                 response = LeaseGrantResponse(None, lease.id, lease.ttl_seconds)
             case LeaseCheckpoint():
                 take_checkpoint(self.lessor, body, entry.term)

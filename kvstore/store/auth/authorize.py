@@ -252,7 +252,7 @@ def _access(auth: AuthStore, identity: Identity) -> Access | None:
     """Return the user's key permissions, or None if unrestricted."""
     if not identity.user:
         raise ErrorKind.USER_EMPTY.error()
-    if identity.revision < auth.revision:
+    if identity.revision < auth.revision and auth.is_outdated(identity):
         raise ErrorKind.AUTH_OLD_REVISION.error()
     user = auth.account(identity.user)
     if user is None:

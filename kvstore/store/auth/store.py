@@ -12,7 +12,7 @@ import msgspec
 
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.store.auth.access import Access, is_range
-from kvstore.store.auth.identity import SEPARATOR, name_of
+from kvstore.store.auth.identity import SEPARATOR, Identity, name_of
 from kvstore.store.auth.service_accounts import ServiceAccounts, check_issuer, check_token
 from kvstore.store.commands import ServiceToken, TokenRotation
 from kvstore.types import (
@@ -125,6 +125,8 @@ class AuthStore:
         revision: Starts at 1 and increments whenever a user, role or permission changes or
             authentication is disabled. Decisions made at a lower revision may be outdated.
             Revoking or rotating a token, or changing an issuer, also does; adding a token does not.
+        changed_at: Empty unless the latest changes concerned only teams' tokens. It then has the
+            revision of each such team's last change, and under "" that of the last other change.
         services: The service tokens and trusted issuers.
     """
 
@@ -137,6 +139,7 @@ class AuthStore:
         "_roles",
         "_teams",
         "_users",
+        "changed_at",
         "enabled",
         "revision",
         "services",
@@ -145,6 +148,7 @@ class AuthStore:
     def __init__(self) -> None:
         self.enabled = False
         self.revision = 1
+        self.changed_at: dict[str, int] = {}
         self._users: dict[str, User] = {}
         self._roles: dict[str, RoleRecord] = {}
         self.services = ServiceAccounts()
@@ -172,6 +176,15 @@ class AuthStore:
                     self._principals.clear()
                 user = self._principals[principal] = User(name_of(principal), "", True, roles)
         return user
+
+    def is_outdated(self, identity: Identity) -> bool:
+        """Return whether a change since a caller was identified may have affected that caller."""
+        if identity.revision >= self.revision:
+            return False
+        return not self.changed_at or any(
+            identity.revision < revision and identity.user.startswith(team)
+            for team, revision in self.changed_at.items()
+        )
 
     def is_since(self, name: str, revision: int) -> bool:
         """Return whether the user exists and was added no later than ``revision``. For users loaded
@@ -273,6 +286,18 @@ class AuthStore:
         return [*record.permissions for record in records]
 
     # --- changes ---------------------------------------------------------------------------------
+
+    def apply_by_team(self, body: AuthBody) -> Record:
+        """Like ``apply``, but a change of a team's token outdates only that team's identities."""
+        token = None
+        if isinstance(body, TokenRotation | TokenRevokeRequest):
+            token = self.services.tokens.get(body.name)
+        if token is None or not token.team:
+            return self.apply(body)
+        earlier = self.changed_at or {"": self.revision}
+        response = self.apply(body)
+        self.changed_at = earlier | {token.team: self.revision}
+        return response
 
     def apply(self, body: AuthBody) -> Record:
         """Apply an auth command and return its response without a header.
@@ -492,6 +517,7 @@ class AuthStore:
 
     def _bump_revision(self) -> None:
         self.revision += 1
+        self.changed_at = {}
         self._clear_caches()
 
     def _clear_caches(self) -> None:

@@ -5,6 +5,8 @@ commands. Only the leader tracks time, and it merely proposes expiry: a lease en
 is applied.
 """
 
+import sys
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import islice
@@ -58,6 +60,8 @@ class Lessor:
         "_expire_retry_seconds",
         "_keys",
         "_min_ttl_seconds",
+        "_team_counts",
+        "_teams",
         "granted",
         "leases",
         "revoked_total",
@@ -77,6 +81,9 @@ class Lessor:
         # Most leases have one key, which is stored directly. A container per lease would add work
         # for the garbage collector.
         self._keys: dict[LeaseId, _AttachedKeys] = {}
+        self._teams: dict[LeaseId, str] = {}
+        """The team that each lease counts for, if any, in grant order."""
+        self._team_counts: Counter[str] = Counter()
         self._clock: LeaseClock | None = None
         self.granted = Histogram(TTL_BOUNDS)
         self.revoked_total = 0
@@ -123,9 +130,32 @@ class Lessor:
         if self.leases.pop(lease_id, None) is None:
             raise ErrorKind.LEASE_NOT_FOUND.error()
         self.revoked_total += 1
+        if team := self._teams.pop(lease_id, ""):
+            self._team_counts[team] -= 1
+            if not self._team_counts[team]:
+                del self._team_counts[team]
         if self._clock is not None:
             self._clock.stop(lease_id)
         return _sorted(self._keys.pop(lease_id, None))
+
+    def assign(self, lease_id: LeaseId, team: str) -> None:
+        """Count a new or just loaded lease for a team.
+
+        Raises:
+            StateError: The lease is unknown, or already has a team.
+        """
+        if not team or lease_id not in self.leases or lease_id in self._teams:
+            raise StateError(f"snapshot has an invalid team for lease {lease_id}")
+        self._teams[lease_id] = sys.intern(team)
+        self._team_counts[team] += 1
+
+    def count_of(self, team: str) -> int:
+        """Return the number of a team's leases."""
+        return self._team_counts[team]
+
+    def export_teams(self) -> Iterator[tuple[int, str]]:
+        """Return the leases that have a team as (ID, team) rows, which may be consumed lazily."""
+        return iter(self._teams.copy().items())
 
     def exists(self, lease_id: LeaseId) -> bool:
         """Return whether the lease exists."""
@@ -352,6 +382,7 @@ class Lessor:
         if clock is not None:
             yield from clock.dismantle(budget)
         yield from empty_dict(self._keys, budget)
+        yield from empty_dict(self._teams, budget)
         yield from empty_dict(self.leases, budget)
 
 

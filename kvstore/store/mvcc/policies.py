@@ -19,6 +19,7 @@ from kvstore.types import (
     strictest_rollout_policy,
     with_nested_policy,
 )
+from kvstore.types.prefixes import SERVICES
 
 # These limits are checked at apply time, so changing one requires a new state format.
 POLICIES_MAX: Final = 4096
@@ -64,6 +65,11 @@ def keeps_history(policy: Policy) -> bool:
     return bool(policy.keep_versions or policy.keep_seconds)
 
 
+def schema_account(prefix: bytes) -> bytes:
+    """Return the key whose quotas an admin's schema counts against. Registrations have none."""
+    return b"config/" + prefix.removeprefix(SERVICES) if prefix.startswith(SERVICES) else prefix
+
+
 class _Entry(msgspec.Struct, gc=False):
     """A policy, its accumulated rules, the size of its versions, and the enclosing policy."""
 
@@ -91,6 +97,7 @@ class PolicyTable:
         "_bounds",
         "_entries",
         "_prefixes",
+        "_schema_bytes",
         "changes",
         "requires_rollouts",
         "revision",
@@ -106,6 +113,8 @@ class PolicyTable:
 
         A key without a policy sorts after an even number of them.
         """
+        self._schema_bytes: dict[bytes, int] = {}
+        """A cache for ``_schemas_under``, which every change clears."""
         self.revision = 0
         self.changes = PolicyChanges()
         self.timeline = PolicyTimeline()
@@ -198,12 +207,30 @@ class PolicyTable:
     # --- Sizes ----------------------------------------------------------------------------------
 
     def size_of(self, prefix: bytes) -> int:
+        """Return the size that counts against a policy's quota, or 0 if a prefix has no policy."""
+        policy = self.get(prefix)
+        return 0 if policy is None else self.versions_size_of(prefix) + self._schemas_under(policy)
+
+    def versions_size_of(self, prefix: bytes) -> int:
         """Return the size of all versions under a policy's prefix, or 0 if it has no policy.
 
         This includes retained history, and the keys of nested policies.
         """
         entry = self._find(prefix)
         return entry.used_bytes if entry is not None and entry.policy.prefix == prefix else 0
+
+    def _schemas_under(self, policy: Policy) -> int:
+        """Return the size of the admins' schemas that count against one of root's quotas."""
+        if policy.delegated or not policy.quota_bytes:
+            return 0
+        size = self._schema_bytes.get(policy.prefix)
+        if size is None:
+            size = self._schema_bytes[policy.prefix] = sum(
+                len(each.schema)
+                for each in self
+                if each.delegated and schema_account(each.prefix).startswith(policy.prefix)
+            )
+        return size
 
     def over_quota(self, key: bytes, cost: int) -> Policy | None:
         """Return a policy whose quota would be exceeded by adding ``cost`` bytes at a key.
@@ -212,8 +239,9 @@ class PolicyTable:
         """
         entry = self._find(key)
         while entry is not None:
-            if 0 < entry.policy.quota_bytes < entry.used_bytes + cost:
-                return entry.policy
+            policy = entry.policy
+            if 0 < policy.quota_bytes < entry.used_bytes + self._schemas_under(policy) + cost:
+                return policy
             entry = entry.parent
         return None
 
@@ -263,6 +291,7 @@ class PolicyTable:
         self._prefixes.insert(position, policy.prefix)
         self._entries.insert(position, entry)
         self._bounds = None
+        self._schema_bytes.clear()
         self.size_bytes += _policy_bytes(policy)
         self.requires_rollouts += policy.require_rollout
 
@@ -273,6 +302,7 @@ class PolicyTable:
         entry = self._entries.pop(position)
         self._relink(position, prefix, entry, entry.parent)
         self._bounds = None
+        self._schema_bytes.clear()
         self.size_bytes -= _policy_bytes(entry.policy)
         self.requires_rollouts -= entry.policy.require_rollout
 

@@ -555,7 +555,7 @@ class Store:
     def prefix_bytes(self, prefix: bytes, budget: Budget) -> Sliced[int]:
         """Return the size that counts against a quota on a prefix, which need not have a policy."""
         if self.policies.get(prefix) is not None:
-            return self.policies.size_of(prefix)
+            return self.policies.versions_size_of(prefix)
         with self._retention() as retention:
             hint_bytes = yield from self.hints.measure(prefix, budget)
             return hint_bytes + (yield from retention.measure(prefix, budget))

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 
 class Step(enum.StrEnum):
-    """The upgrade of one kind of program, or the members' rollback.
+    """The upgrade of one kind of program or of the teams, or the members' rollback.
 
     ``PROGRAMS`` are ``run``, ``render`` and agents.
     """
@@ -14,6 +14,7 @@ class Step(enum.StrEnum):
     GATEWAYS = enum.auto()
     BACKUPS = enum.auto()
     PROGRAMS = enum.auto()
+    TEAMS = enum.auto()
     ROLLBACK = enum.auto()
 
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.cluster_checks import OLDEST_VERSIONS, state_formats
-from kvstore.tools.upgrade import bare_sections, undefined_services
+from kvstore.tools.upgrade import bare_sections, teams, undefined_services
 from kvstore.tools.upgrade.cluster import Cluster, is_current
 from kvstore.tools.upgrade.findings import Finding, Result, Step, Unchecked
 from kvstore.util.quoting import escape_text
@@ -18,6 +18,7 @@ CHECKS: Final[dict[Step, dict[str, Check]]] = {step: {} for step in Step} | {
         "undefined-service": undefined_services.readers_without_definitions,
     },
     Step.PROGRAMS: {"bare-section": bare_sections.documents_of_instances},
+    Step.TEAMS: {"team-limits": teams.teams_without_limits},
 }
 """Each step's checks, by kind. A kind, such as ``empty-layer``, begins the ID of each finding.
 
@@ -42,6 +43,9 @@ def review(cluster: Cluster, steps: Collection[Step]) -> list[Finding]:
 
 
 def _is_done(cluster: Cluster, step: Step) -> bool:
+    if step == Step.TEAMS:
+        # Only this release enforces the limits, and they stay due after finalizing.
+        return not all(is_current(each.version) for each in cluster.members)
     if step == Step.GATEWAYS and (versions := _gateway_versions(cluster)):
         return all(map(is_current, versions))
     # Programs that publish no version count as upgraded once the format needs this release.

@@ -34,7 +34,7 @@ INTENDED: Final[list[Intended]] = [
     Intended(r"^PUT /v1/service-definitions/", "The route is new."),
     Intended(
         r"^kvstore team add ",
-        "A team also owns its definitions.",
-        added=r"\| service-definitions/.*\n",
+        "A team also owns its definitions, and has more quotas and limits.",
+        added=r"\| (service-definitions|gateway)/.*\n|Limits: .*\n",
     ),
 ]

@@ -13,9 +13,14 @@ import pytest
 
 from kvstore import types as t
 from kvstore.client import Client, Store
+from kvstore.health.models import MemberHealth
 from kvstore.testing import MemoryServer
 from kvstore.tools.doctor.diagnose import _service_findings
-from kvstore.tools.teams import QUOTA_BYTES, team_permissions
+from kvstore.tools.teams import QUOTA_BYTES, stored_limits, team_permissions
+from kvstore.tools.upgrade.cluster import Cluster
+from kvstore.tools.upgrade.findings import Affected, Unchecked
+from kvstore.tools.upgrade.teams import teams_without_limits
+from kvstore.types.teams import limits_key
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.routes.callers.support import public_jwk
 
@@ -109,6 +114,46 @@ def test_repeated_onboarding_keeps_later_adjustments(site: Site) -> None:
     assert site.root.user_get("bob").roles == ["team-shop"]
 
 
+def test_upgrade_gives_an_earlier_team_its_limits_and_grants(site: Site) -> None:
+    def affected() -> list[Affected | Unchecked]:
+        return list(
+            teams_without_limits(
+                Cluster(site.root, [MemberHealth(id="1", name="n1", reachable=True, leader="1")])
+            )
+        )
+
+    def state() -> object:
+        limits = stored_limits(site.root, "shop")
+        return set(site.root.role_get("team-shop").perm), site.root.policy_list().policies, limits
+
+    site.run("root", "team add shop --limit instances=7")
+    assert affected() == []
+    complete = state()
+    site.root.delete(limits_key("shop."))
+    for prefix in ("services/", "service-definitions/shop."):
+        site.run("root", f"role revoke-permission team-shop --prefix {prefix}")
+    for prefix in ("gateway/routes/", "gateway/consumers/", "service-definitions/"):
+        site.run("root", f"policy delete {prefix}shop. --force")
+    earlier = state()
+    assert "add them with --upgrade" in site.run("root", "team add shop").out
+    assert state() == earlier
+    assert "Limits: instances=7\n" in site.run("root", "team add shop --limit instances=7").out
+    [item] = affected()
+    assert isinstance(item, Affected)
+    site.run("root", item.command.removeprefix("kvstore "))
+    assert state() == complete
+    assert affected() == []
+
+
+@pytest.mark.parametrize("line", ["service list", "gateway get"])
+def test_list_is_empty_for_a_user_who_may_read_none(site: Site, line: str) -> None:
+    site.run("ann", "put services/shop.cart/1 10.0.0.7:80")
+    site.run("ann", "put gateway/routes/shop.cart '{service: shop.cart, by_name: true}'")
+    result = site.run("bob", line)
+    assert "shop.cart" not in result.out
+    assert "covers only" in result.err
+
+
 def test_interrupted_onboarding_is_resumed(site: Site) -> None:
     site.root.role_add("team-blog")
     site.run("root", "role grant-permission team-blog admin --prefix config/blog.")
@@ -129,6 +174,8 @@ def test_interrupted_onboarding_is_resumed(site: Site) -> None:
         ("mail --group corp:mail", "issuer corp not found"),
         ("mail --group mail", "is not ISSUER:GROUP"),
         ("mail --quota much", "is not a size"),
+        ("mail --limit leases=1", "unknown limit 'leases'"),
+        ("mail --limit instances=-1", "is not NAME=NUMBER"),
         ("mail", "use --password-stdin"),
     ],
 )

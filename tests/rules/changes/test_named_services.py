@@ -261,5 +261,5 @@ def test_older_team_gets_its_definitions(site):
     before = site.client.role_get("team-shop").perm
     (own,) = (each for each in before if each.key == b"service-definitions/shop.")
     site.client.role_revoke_permission("team-shop", own.key, own.range_end)
-    assert "service-definitions/shop.web " in site.cli("team add shop")
+    assert "service-definitions/shop.web " in site.cli("team add shop --upgrade")
     assert site.client.role_get("team-shop").perm == before

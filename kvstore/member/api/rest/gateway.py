@@ -201,9 +201,8 @@ class RestGateway(Handlers):
         return json_response(body)
 
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
-        stored, revision, partial, hidden = await self._stored((ROUTES, ISSUERS), 0, caller)
-        if ROUTES in hidden:
-            raise _denied("keys under gateway/routes/")
+        stored, revision, partial, _ = await self._stored((ROUTES, ISSUERS), 0, caller)
+        revision = revision or self._service.machine.store.revision
         routes = await asyncio.to_thread(dry_run.describe_routes, stored)
         issuers = await asyncio.to_thread(dry_run.describe_issuers, stored)
         return GatewayRoutes(

@@ -5,6 +5,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from kvstore import types as t
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.query import Query, Syntax
 from kvstore.member.api.rest.request import RestRequest, below
@@ -68,7 +69,15 @@ class RestServiceStates(Handlers):
         """Count the instances of each service that the caller may read, by status."""
         service, listing = self._service, t.ChildrenRequest(_prefix(query), limit=1)
         # This call catches up with the leader, waits for its turn, and appears in the audit log.
-        await response_to(service.children, listing, caller)
+        try:
+            await response_to(service.children, listing, caller)
+        except KvError as error:
+            if listing.prefix != SERVICES or not ErrorKind.PERMISSION_DENIED.matches(error):
+                raise
+            revision = service.machine.store.revision
+            return json_response(
+                ServiceSummaries(revision, more=False, is_restricted=True, services=[])
+            )
         return json_response(await response_to(service.handlers.lookups.summaries, listing, caller))
 
 

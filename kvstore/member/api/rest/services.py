@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError, UnknownOutcomeError
+from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.api.await_reply import await_response, response_to
 from kvstore.member.api.caller_headers import check_deadline
 from kvstore.member.api.event_cache import SharedEvents
@@ -321,9 +321,15 @@ class RestServices(Handlers):
 
     async def _list(self, chosen: Filter, query: _ReadQuery, caller: CallContext) -> HttpResponse:
         as_targets = "format" in query.given
-        read, is_all = await read_permitted(
-            self._service, SERVICES, caller, keys_only=not as_targets
-        )
+        try:
+            read, is_all = await read_permitted(
+                self._service, SERVICES, caller, keys_only=not as_targets
+            )
+        except KvError as error:
+            # After an empty list, Prometheus would drop its targets without a warning.
+            if as_targets or not ErrorKind.PERMISSION_DENIED.matches(error):
+                raise
+            read, is_all = t.RangeResponse(self._service.handlers.backend.header()), False
         if as_targets:
             return self._lookup(SERVICES, chosen, query).finish(read)
         revision = revision_of(read)
@@ -449,6 +455,14 @@ class RestServices(Handlers):
             return 0
         return revision_of(result) if result.succeeded else 0
 
+    async def _note_deregistration(self, put: t.PutRequest, caller: CallContext) -> None:
+        """Add a deregistration to a deleted key's history, unless its team is at a limit."""
+        try:
+            await self._write_briefly(put, caller)
+        except KvError as error:
+            if not ErrorKind.TEAM_LIMIT_EXCEEDED.matches(error):
+                raise
+
     async def _write_briefly(self, put: t.PutRequest, caller: CallContext) -> int:
         """Add a version to a missing key's history, and return its revision, or 0 if it exists."""
         service = self._service
@@ -488,7 +502,7 @@ class RestServices(Handlers):
                 value = deregistered(last.value)
                 is_expired = not service.machine.lessor.exists(t.LeaseId(last.lease))
                 if value != last.value and (is_expired or MARK.encode() in last.value):
-                    await self._write_briefly(t.PutRequest(key, value), caller)
+                    await self._note_deregistration(t.PutRequest(key, value), caller)
         return response
 
 

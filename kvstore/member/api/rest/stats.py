@@ -46,6 +46,7 @@ SLOW_BY_DESIGN: Final = frozenset(
 _RESULTS: Final = (
     (ErrorKind.NO_SPACE, QUOTA),
     (ErrorKind.PREFIX_QUOTA_EXCEEDED, QUOTA),
+    (ErrorKind.TEAM_LIMIT_EXCEEDED, QUOTA),
     (ErrorKind.TOO_MANY_REQUESTS, OVERLOAD),
     # A graceful shutdown sends its clients to the other members.
     (ErrorKind.STOPPED, CANCELED),

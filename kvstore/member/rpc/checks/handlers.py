@@ -24,9 +24,11 @@ from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.checks.writes import MemberCheck, Writes
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
 from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import Checker
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
@@ -62,7 +64,7 @@ class CheckHandlers:
         self._backend = backend = access.backend
         self._checker = checker
         self._tasks = tasks
-        self._in_progress = 0
+        self._in_progress = RequestPool(CHECKS_MAX, "checks")
         self.readers_under = readers.under
         self.types = types = TypeCheck(backend, checker, tasks)
         self._puts = PutCheck(backend, checker)
@@ -157,13 +159,8 @@ class CheckHandlers:
     async def _check_if_room(
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
     ) -> t.CheckResponse:
-        if self._in_progress >= CHECKS_MAX:
-            raise ErrorKind.TOO_MANY_REQUESTS.error()
-        self._in_progress += 1
-        try:
+        with self._in_progress.place(owner_of(self._backend.machine.auth, identity)):
             return await self._check(request, caller, identity)
-        finally:
-            self._in_progress -= 1
 
     async def _check(
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
@@ -219,6 +216,7 @@ class CheckHandlers:
             readers,
             layers,
             readable,
+            Visibility(auth, identity),
             may_write,
             [],
             [],

@@ -28,7 +28,7 @@ from kvstore.member.rpc.checks.verdicts import LAYOUT, Verdict, Verdicts, format
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.member.rpc.visibility import HIDDEN, Visibility
+from kvstore.member.rpc.visibility import HIDDEN
 from kvstore.schemas.checker import key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.quoting import NAMES_MAX, command, counted, some_of
@@ -93,7 +93,7 @@ class _ReaderCheck:
         self._cache = cache
         self._writes = writes
         self._changed = changed = writes.layers
-        self._visibility = Visibility(writes.readable)
+        self._visibility = writes.visibility
         request, machine = writes.request, access.backend.machine
         self._verdicts = Verdicts(
             documents, changed, writes.caller.address, checks_types=not request.is_planned

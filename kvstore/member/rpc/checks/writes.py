@@ -1,6 +1,6 @@
 """What a member's check is, and what it is given."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import NamedTuple
 
 from kvstore import types as t
@@ -24,6 +24,7 @@ class Writes(NamedTuple):
         readers: What the written keys are checked for (``readers/checked.py``).
         layers: Their layers before and after the writes.
         readable: The keys that the caller may read.
+        visibility: The layers and readers that the caller may learn about.
         may_write: Whether the caller may make all the writes, and not only ask about them.
         findings: Those of the earlier checks.
         retyped: The overrides whose types the same revision must record, so that they keep them.
@@ -37,6 +38,7 @@ class Writes(NamedTuple):
     readers: Sequence[t.ConfigReader]
     layers: ChangedLayers
     readable: Coverage
+    visibility: Visibility
     may_write: bool
     findings: list[t.Notice]
     retyped: list[t.KeyHint]
@@ -49,9 +51,10 @@ class Writes(NamedTuple):
         """Hide a key's name, unless the caller may read it or has named it."""
         return key if self.may_read(key) or key in self.layers.puts else HIDDEN_LAYER
 
-    def may_learn(self, layers: Iterable[bytes]) -> bool:
+    def may_learn(self, layers: Sequence[bytes]) -> bool:
         """Return whether the caller may get a finding, which reveals something about its layers."""
-        return self.may_write or Visibility(self.readable).may_read(layers)
+        visibility = self.visibility
+        return self.may_write or (visibility.may_read(layers) and visibility.concerns("", layers))
 
 
 class MemberCheck(NamedTuple):

@@ -400,7 +400,8 @@ class Authorizer:
     def stale_error(self, identity: Identity) -> KvError | None:
         """Return an error if auth changed during a long read, so its result must be withheld."""
         auth = self._view.machine.auth
-        if auth.enabled and (identity.revision != auth.revision or self.revocations.is_missing):
+        has_changed = identity.revision > auth.revision or auth.is_outdated(identity)
+        if auth.enabled and (has_changed or self.revocations.is_missing):
             return ErrorKind.AUTH_OLD_REVISION.error()
         if identity.expires_at and identity.expires_at <= self.wall_clock():
             return invalid("The token has expired.")

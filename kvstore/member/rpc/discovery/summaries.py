@@ -22,7 +22,6 @@ from kvstore.member.rpc.visibility import Visibility
 from kvstore.store.apply.failures import Failure
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
-from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.types.definitions import definition_key
 from kvstore.types.prefixes import ROUTES, SERVICES
@@ -166,12 +165,11 @@ class Summarizer:
     ) -> ServiceSummaries:
         await self._notes.wait_copied()
         routing = await self._routed.read()
-        readable = read_coverage(self._access.backend.machine.auth, identity)
         tally = _Tally(
             self._access,
             self._statuses,
             self._traffic,
-            readable,
+            identity,
             prefix,
             routing,
             wants_details=wants_details,
@@ -187,7 +185,7 @@ class _Tally:
         access: SystemAccess,
         statuses: Statuses,
         traffic: GatewayTraffic,
-        readable: Coverage,
+        identity: Identity,
         prefix: bytes,
         routing: Routing,
         *,
@@ -195,8 +193,8 @@ class _Tally:
     ) -> None:
         self._machine = access.backend.machine
         self._revision = access.store.revision
-        self._readable = readable
-        self._visibility = Visibility(readable)
+        self._readable = read_coverage(self._machine.auth, identity)
+        self._visibility = Visibility(self._machine.auth, identity)
         self._prefix = prefix
         self._verdicts = statuses.verdicts(self._revision, prefix, prefix_end(prefix))
         self._ejected = statuses.ejected
@@ -324,6 +322,8 @@ class _Tally:
         if is_known and not (report.error or wants_layers):
             return
         if not (self._is_visible(key) and self._visibility.lists(b"", report.prefixes)):
+            return
+        if not self._visibility.concerns(report.user, report.prefixes):
             return
         summary = self._summary_of(key)
         summary.rejecting += bool(report.error)

@@ -18,6 +18,7 @@ from kvstore.member.rpc.ownership.definitions import (
     check_readable,
     check_unprotected,
 )
+from kvstore.member.rpc.ownership.limits import instance_rejection
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
@@ -147,7 +148,12 @@ class OwnershipGuard:
         if not operations or not auth.enabled or auth.is_root(identity.user):
             return []
         write = auth.access(identity.user).write
-        return [each for each in operations if self._has_rule(each, write)]
+        puts = [each for each in _registrations(operations) if write.covers_key(each.key)]
+        if instance_rejection(self._backend.machine, identity.user, puts) is None:
+            return [each for each in operations if self._has_rule(each, write)]
+        # Root may just have raised the limit, so decide after catching up.
+        others = (each for each in operations if not _registrations([each]))
+        return [*puts, *(each for each in others if self._has_rule(each, write))]
 
     def _has_rule(self, operation: Operation, write: Coverage) -> bool:
         key = operation.key
@@ -174,6 +180,9 @@ class OwnershipGuard:
     async def _check(
         self, operations: list[Operation], identity: Identity, reads: ReadSet | None
     ) -> None:
+        puts = _registrations(operations)
+        if error := instance_rejection(self._backend.machine, identity.user, puts):
+            raise error
         for each in operations:
             await self._check_definitions(each, identity, reads)
         async with self._updating:
@@ -309,6 +318,10 @@ def _operations(request: object) -> list[Operation]:
             if each.request_txn is not None:
                 pending.append(each.request_txn)
     return operations
+
+
+def _registrations(operations: Sequence[Operation]) -> list[t.PutRequest]:
+    return [it for it in operations if isinstance(it, t.PutRequest) and it.key.startswith(SERVICES)]
 
 
 def may_be_guarded(operation: Operation) -> bool:

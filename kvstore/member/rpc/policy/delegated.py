@@ -5,12 +5,14 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind
+from kvstore.member.rpc.policy.prefix_quota import quota_exceeded
 from kvstore.member.rpc.policy.stored_losses import policies_after
 from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.schemas.checker import key_text
 from kvstore.store.auth.access import Access
 from kvstore.store.auth.delegation import check_policy_change, lifted_rules
-from kvstore.store.mvcc.policies import PolicyTable
+from kvstore.store.mvcc.policies import PolicyTable, keeps_history, schema_account
+from kvstore.types.prefixes import SERVICES
 from kvstore.util.quoting import some_of
 
 ADMIN_POLICIES_MAX: Final = 256
@@ -20,12 +22,14 @@ ADMIN_POLICIES_MAX: Final = 256
 def check_admin_change(
     policies: PolicyTable, access: Access, prefix: bytes, policy: t.Policy | None
 ) -> None:
-    """Check an admin's change as apply will, and that there is room for a new policy.
+    """Check an admin's change as apply will, and that there is room for it.
 
     Raises:
-        KvError: PERMISSION_DENIED or INVALID_POLICY.
+        KvError: PERMISSION_DENIED, INVALID_POLICY or PREFIX_QUOTA_EXCEEDED.
     """
     check_policy_change(policies, prefix, policy)
+    if policy is not None:
+        _check_space(policies, policy)
     if policies.get(prefix) is not None:
         return
     administered = max(filter(prefix.startswith, access.admin), key=len, default=prefix)
@@ -35,6 +39,29 @@ def check_admin_change(
             f"admins can set at most {ADMIN_POLICIES_MAX} policies under "
             f"{key_text(administered)}; delete one first"
         )
+
+
+def _check_space(policies: PolicyTable, policy: t.Policy) -> None:
+    """Reject a schema that exceeds root's quota, and history that none of root's quotas limits."""
+    growth = len(policy.schema) - len((policies.get(policy.prefix) or t.Policy()).schema)
+    account = schema_account(policy.prefix)
+    for each in _quotas_of_root(policies, account) if growth > 0 else ():
+        if policies.size_of(each.prefix) + growth > each.quota_bytes:
+            raise quota_exceeded(policies, each, account, growth)
+    before = policies.match(policy.prefix) or t.Policy()
+    history = policy.keep_versions, policy.keep_seconds
+    adds_history = keeps_history(policy) and history != (before.keep_versions, before.keep_seconds)
+    is_unlimited = policy.prefix.startswith(SERVICES) and not _quotas_of_root(
+        policies, policy.prefix
+    )
+    if adds_history and is_unlimited:
+        raise ErrorKind.INVALID_POLICY.detailed(
+            "registrations have no quota, so only root can keep their history; ask root"
+        )
+
+
+def _quotas_of_root(policies: PolicyTable, key: bytes) -> list[t.Policy]:
+    return [it for it in policies.with_enclosing(key, b"") if it.quota_bytes and not it.delegated]
 
 
 def check_overriding_policies(

@@ -6,7 +6,7 @@ if its policies have changed since, and it is then validated and proposed again.
 
 import asyncio
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -118,8 +118,10 @@ class WriteGuard:
     def _check(self, write: _Write) -> None:
         store = self._applier.machine.store
         try:
-            operations = _operations(store, write.body, write.caller)
+            operations, queued = _operations(store, write.body, write.caller)
             values = values_to_validate(store, operations, write.caller)
+            if queued and self._applier.machine.auth.team_of_user(write.identity.user):
+                _check_queue_space(store, queued)
         except KvError as error:
             self._reject(write, error)
             return
@@ -195,16 +197,20 @@ class _Write(NamedTuple):
     needs_root: bool = False
 
 
-def _operations(store: Store, request: Body, caller: CallContext) -> Iterator[_Operation]:
-    """Yield the writes of all branches, since the one that will run is not known yet.
+def _operations(
+    store: Store, request: Body, caller: CallContext
+) -> tuple[list[_Operation], list[t.PutRequest]]:
+    """Return the writes of all branches, and apart from them the puts of locks and elections.
 
-    Locks and elections are exempt. Most clients implement locks with transactions, so those are
-    recognized too, but only the Election service can store a value in such a key.
+    Those are exempt from a policy's rules. Most clients implement locks with transactions, so those
+    are recognized too, but only the Election service can store a value in such a key.
     """
+    operations: list[_Operation] = []
+    queued: list[t.PutRequest] = []
     if isinstance(request, t.PutRequest):
-        yield _with_kept_value(store, request)
+        operations.append(_with_kept_value(store, request))
     elif isinstance(request, t.DeleteRangeRequest) and not _releases_lock(store, request):
-        yield request
+        operations.append(request)
     pending = [request] if isinstance(request, t.TxnRequest) else []
     while pending:
         txn = pending.pop()
@@ -212,12 +218,28 @@ def _operations(store: Store, request: Body, caller: CallContext) -> Iterator[_O
         # Without compares, the failure branch cannot run. Dry runs probe permissions with it.
         for operation in (*txn.success, *(txn.failure if txn.compare else ())):
             put, delete = operation.request_put, operation.request_delete_range
-            if put is not None and not (put.key in guarded and _joins_queue(store, put, caller)):
-                yield _with_kept_value(store, put)
+            if put is not None and put.key in guarded and _joins_queue(store, put, caller):
+                queued.append(put)
+            elif put is not None:
+                operations.append(_with_kept_value(store, put))
             if delete is not None and not _releases_lock(store, delete):
-                yield delete
+                operations.append(delete)
             if operation.request_txn is not None:
                 pending.append(operation.request_txn)
+    return operations, queued
+
+
+def _check_queue_space(store: Store, puts: list[t.PutRequest]) -> None:
+    """Count a team's locks and elections against its quotas.
+
+    A lock has no value, and passes up to twice a quota, so that a full one stops no running job.
+    """
+    policies, cost = store.policies, 0
+    for put in puts:
+        cost += request_cost(put)
+        full = policies.over_quota(put.key, cost)
+        if full and (put.value or policies.size_of(full.prefix) + cost > 2 * full.quota_bytes):
+            raise quota_exceeded(policies, full, put.key, cost)
 
 
 def _joins_queue(store: Store, put: t.PutRequest, caller: CallContext) -> bool:
@@ -277,7 +299,7 @@ def values_to_validate(
         # Approximate: puts under other policies in the same transaction count too.
         cost += request_cost(operation) + (hint_bytes(hints[key]) if key in hints else 0)
         full = policies.over_quota(key, cost)
-        if full is not None and not _may_revoke(store, full, operation):
+        if full is not None and not _may_revoke(store, operation):
             raise quota_exceeded(policies, full, key, cost)
         if checks_values(policy) and not operation.ignore_value:
             hint = hints.get(key, current_hint(store, key))
@@ -285,15 +307,13 @@ def values_to_validate(
     return values
 
 
-def _may_revoke(store: Store, full: t.Policy, put: t.PutRequest) -> bool:
+def _may_revoke(store: Store, put: t.PutRequest) -> bool:
     """Return whether a put may exceed a quota because it shortens a gateway document.
 
-    A full quota must not keep a leaked credential valid. Twice the quota still bounds the history.
+    A full quota must not keep a leaked credential valid. A document cannot shrink forever.
     """
     stored = store.get(put.key) if put.key.startswith(GATEWAY) else None
-    if stored is None or put.ignore_value or len(put.value) >= len(stored.value):
-        return False
-    return store.policies.size_of(full.prefix) < 2 * full.quota_bytes
+    return stored is not None and not put.ignore_value and len(put.value) < len(stored.value)
 
 
 def stored_file(store: Store, key: bytes) -> bytes:

@@ -12,7 +12,6 @@ from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -91,10 +90,10 @@ class ReaderHandlers:
                 response.readers += await self._instances.under(request.prefix, response.readers)
         # Permissions may have been revoked in the meantime.
         identity = await access.admit(request, caller)
-        visibility = Visibility(read_coverage(access.backend.machine.auth, identity))
+        visibility = Visibility(access.backend.machine.auth, identity)
         visible = partial(_visible, response.readers, request.prefix, visibility)
-        response.readers = await access.sliced(visible)
-        response.skipped = visibility.skipped(request.prefix)
+        total, response.readers = len(response.readers), await access.sliced(visible)
+        response.skipped = visibility.skipped(request.prefix, hides=len(response.readers) < total)
         return response
 
 
@@ -105,6 +104,7 @@ def _visible(
     for count, reader in enumerate(readers, 1):
         if not count % _STEP and budget.spent():
             yield
-        if visibility.lists(prefix, reader.prefixes):
+        layers = reader.prefixes
+        if visibility.lists(prefix, layers) and visibility.concerns(reader.user, layers):
             result.append(visibility.reader(reader))
     return result

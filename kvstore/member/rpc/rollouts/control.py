@@ -13,6 +13,7 @@ from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
 from kvstore.member.rpc.credentials.authorization import STALE, AuthorContext
 from kvstore.member.rpc.kv import KvHandlers
+from kvstore.member.rpc.ownership.limits import check_new_rollout
 from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError
 from kvstore.member.rpc.policy.write_guard import values_to_validate
@@ -142,6 +143,7 @@ class RolloutControl:
             if transactions.has_changed(self._access.store, change):
                 message = f"{text_of(change.key)} changed since the plan was made; plan again"
                 raise KvError(Code.ABORTED, message)
+        check_new_rollout(backend.machine, identity.user, rollout)
         await self._kv.ownership.check(transactions.writes(plain), caller, identity)
         warnings = await self._check_policies(
             rollout.changes, plain, caller, dry_run=request.dry_run

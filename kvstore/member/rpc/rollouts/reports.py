@@ -12,6 +12,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import history_advice
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.views import ConfigViews, SharedResult, checked
+from kvstore.member.rpc.ownership.limits import check_new_report
 from kvstore.member.rpc.records.rollouts import EXITS, encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.known_reports import KnownReport, KnownReports
 from kvstore.member.rpc.rollouts.owners import owner_of, registration_key
@@ -358,6 +359,7 @@ class Reports:
         return key if read_coverage(auth, identity).covers(key.encode()) else ""
 
     async def _check_count(self, user: str) -> None:
+        check_new_report(self._access.backend.machine, user)
         prefix = reports_of(user)
         request = t.RangeRequest(prefix, prefix_end(prefix), count_only=True)
         if (await self._access.read(request)).count >= REPORTS_PER_USER_MAX:

@@ -62,7 +62,9 @@ class StatusReader:
         self._gateways = gateways
         self._routed = routed
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
-        self._visibility = Visibility(self._readable)
+        self._visibility = Visibility(access.backend.machine.auth, identity)
+        self._hides_instances = False
+        """Whether an instance was omitted because it is another team's."""
 
     async def status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the instances and rollouts under a prefix, at one revision."""
@@ -90,7 +92,7 @@ class StatusReader:
             await access.sliced(partial(self._add_health, registered, routing))
         visible = [rollout for rollout in rollouts if rollout.changes]
         header = access.backend.header(revision)
-        skipped = self._visibility.skipped(request.prefix)
+        skipped = self._visibility.skipped(request.prefix, hides=self._hides_instances)
         return t.RolloutStatusResponse(header, instances, visible, exits, skipped=skipped)
 
     async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
@@ -234,7 +236,9 @@ class StatusReader:
                 is_affected = is_listed and any(self._sees(prefixes, key) for key in request.keys)
                 known[prefixes] = is_listed, self._visibility.may_read(report.prefixes), is_affected
             is_listed, is_readable, report.affected = known[prefixes]
-            if is_listed:
+            if is_listed and not self._visibility.concerns(report.user, prefixes):
+                self._hides_instances = True
+            elif is_listed:
                 report.worker_access = []
                 if not is_readable:
                     report = self._visibility.limited_report(report)

@@ -386,3 +386,35 @@ def test_rule_that_root_accepted_may_stay() -> None:
     rig.as_root(policy(b"shop/", delegated=False, keep_versions=9))
     assert rig.error("bob", policy(keep_versions=2, secret=True)) is None
     assert rig.error("bob", policy(keep_versions=1)) == DENIED
+
+
+@pytest.mark.parametrize("state_format", [9, 10])
+@pytest.mark.parametrize("change", [rotation("shop.ci"), t.TokenRevokeRequest("shop.ci")])
+def test_token_change_outdates_only_its_team_from_format_10(
+    change: Body, state_format: int
+) -> None:
+    rig = TeamRig()
+    rig.machine.state_format = state_format
+    outdated, put = ErrorKind.AUTH_OLD_REVISION.error(), t.PutRequest(b"pay/a")
+    before = Identity("pat", rig.machine.auth.revision)
+    rig.as_root(t.AuthRoleAddRequest("other"), token())
+    pat, own = (
+        Identity(name, rig.machine.auth.revision) for name in ("pat", token_principal("shop.ci"))
+    )
+    rig.as_root(change)
+    if isinstance(change, t.TokenRevokeRequest):
+        rig.as_root(token())
+    assert rig.write(t.PutRequest(b"shop/cart/a"), identity=own) == outdated
+    assert rig.write(put, identity=before) == outdated
+    assert (rig.write(put, identity=pat) == outdated) == (state_format == 9)
+    rig.as_root(t.AuthRoleAddRequest("later"))
+    assert rig.write(put, identity=pat) == outdated
+
+
+def test_snapshot_has_the_teams_of_leases_and_of_token_changes() -> None:
+    rig = TeamRig()
+    rig.as_root(token(), t.TokenRevokeRequest("shop.ci"))
+    rig.write(t.LeaseGrantRequest(60, 7), identity=Identity("pat", rig.machine.auth.revision))
+    loaded = rig.reload(captured(rig.machine)).machine
+    assert loaded.auth.changed_at == rig.machine.auth.changed_at != {}
+    assert loaded.lessor.count_of("pay.") == 1

@@ -64,17 +64,17 @@ def test_steps_that_are_done_are_quiet(db: Store, state_format: int) -> None:
     old, new = member(state_format=state_format), member(KVSTORE_VERSION, state_format=state_format)
     assert steps(db, old) == "members gateways backups programs"
     assert steps(db, new, old) == "members gateways backups programs rollback"
-    assert steps(db, new) == "gateways backups programs rollback"
+    assert steps(db, new) == "gateways backups programs teams rollback"
     db.put("gateway/members/new/1", json.dumps({"version": KVSTORE_VERSION}))
-    assert steps(db, new) == "backups programs rollback"
+    assert steps(db, new) == "backups programs teams rollback"
 
 
 @pytest.mark.parametrize("state_format", [NEW_FORMAT, NEW_FORMAT + 1])
-def test_finalizing_leaves_only_the_step_of_old_gateways(db: Store, state_format: int) -> None:
+def test_finalizing_leaves_only_old_gateways_and_teams(db: Store, state_format: int) -> None:
     finalized = member(KVSTORE_VERSION, state_format=state_format)
     assert steps(db, finalized, DOWN) == ""
     db.put("gateway/members/old/1", json.dumps({"version": PREVIOUS_VERSION}))
-    assert steps(db, finalized) == "gateways"
+    assert steps(db, finalized) == "gateways teams"
 
 
 def test_nothing_passes_without_a_leader(db: Store) -> None:

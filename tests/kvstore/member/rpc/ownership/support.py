@@ -3,6 +3,7 @@
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext
 from kvstore.tools.teams import team_permissions, team_policies
+from kvstore.types.prefixes import prefix_end
 from tests.kvstore.member.rpc.keyring import add_user, enable, log_in
 from tests.support.host import Host
 
@@ -37,3 +38,10 @@ def requests(key: bytes, value: bytes) -> list[tuple[str, t.Record]]:
             * (key.startswith(b"services/shop.a/"))
         ),
     ]
+
+
+async def new_token(host: Host, lead: CallContext, name: str, *prefixes: bytes) -> CallContext:
+    """Create a team's token that reads some prefixes."""
+    reads = [t.Permission(t.PermissionType.READ, each, prefix_end(each)) for each in prefixes]
+    created = await host.call("token_create", t.TokenCreateRequest(name, permissions=reads), lead)
+    return CallContext(created.token)

@@ -209,8 +209,7 @@ async def test_quota_lets_a_gateway_document_shrink(cluster: Cluster) -> None:
     assert ErrorKind.PREFIX_QUOTA_EXCEEDED.matches(same_size)
     await host.put(key, b"x" * 2400)
     await host.put(key, b"x" * 2300)
-    beyond_twice = await rejection(host, "put", t.PutRequest(key, b"x" * 2200))
-    assert ErrorKind.PREFIX_QUOTA_EXCEEDED.matches(beyond_twice)
+    await host.put(key, b"x" * 2200)
 
 
 @scenario()
