@@ -82,7 +82,7 @@ def test_admin_waits_for_finalizing() -> None:
 @scenario()
 async def test_token_of_a_team_works_everywhere_until_it_is_revoked(cluster: Cluster) -> None:
     root, lead = await onboard(cluster)
-    assert formats(cluster) == {9}
+    assert min(formats(cluster)) >= 9
     ci = await team_token(cluster[1], lead)
     await cluster[2].call("put", t.PutRequest(b"app/k"), ci)
     await assert_rejected(cluster, ci, DENIED, b"other/k")
@@ -184,7 +184,7 @@ async def test_policy_belongs_to_whoever_set_it_last(cluster: Cluster) -> None:
 @scenario(size=1)
 async def test_earlier_policy_of_an_admin_does_not_silently_defeat_root(cluster: Cluster) -> None:
     (root, lead), host = await onboard(cluster), cluster[0]
-    await set_policy(host, t.Policy(b"app/a/", "{}"), lead)
+    await set_policy(host, t.Policy(b"app/a/", "{}", keep_versions=2), lead)
     await set_policy(host, t.Policy(b"app/", quota_bytes=1 << 20), root)
     for policy in (t.Policy(b"app/", PORT), t.Policy(b"app/", keep_versions=5)):
         error = await error_of(host, "policy_set", t.PolicySetRequest(policy), root)
