@@ -60,20 +60,24 @@ _PUBLIC: Final = {
         ),
     ),
     "https://agent.buildkite.com": _Owners(
-        "organization_id",
+        # A token has organization_id only if the job requests that claim.
+        "organization_slug",
         {
             "sub": _ORGANIZATION,
             **dict.fromkeys(("organization_slug", "organization_id", "pipeline_id"), _EXACT),
         },
     ),
-    "https://app.terraform.io": _Owners(
-        "terraform_organization_id",
-        {
-            "sub": _ORGANIZATION,
-            "terraform_full_workspace": _ORGANIZATION,
-            **{f"terraform_{name}_id": _EXACT for name in ("organization", "project", "workspace")},
-            "terraform_organization_name": _EXACT,
-        },
+    **dict.fromkeys(
+        ("https://app.terraform.io", "https://app.eu.terraform.io"),
+        _Owners(
+            "terraform_organization_id",
+            {
+                "sub": _ORGANIZATION,
+                "terraform_full_workspace": _ORGANIZATION,
+                "terraform_organization_name": _EXACT,
+                **{f"terraform_{it}_id": _EXACT for it in ("organization", "project", "workspace")},
+            },
+        ),
     ),
 }
 

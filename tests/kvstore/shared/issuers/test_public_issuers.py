@@ -27,6 +27,9 @@ GITHUB = "https://token.actions.githubusercontent.com"
         ("https://accounts.google.com", "email=*@example.org", True),
         ("https://accounts.google.com", "email=*@example.org hd=example.org", False),
         ("https://accounts.google.com", "email=*@shop.iam.gserviceaccount.com", False),
+        ("https://app.terraform.io", "terraform_workspace_name=production", True),
+        ("https://app.eu.terraform.io", "terraform_workspace_name=production", True),
+        ("https://app.eu.terraform.io", "terraform_organization_id=org-1", False),
         (ISS, "ref=refs/heads/main", True),
         (ISS, "sub=repo:*:ref:refs/heads/main", True),
         (ISS, "groups=ops", False),
@@ -41,3 +44,9 @@ def test_mappings_without_an_owner_are_void_only_for_public_issuers(
     issuer = t.TrustedIssuer("ci", iss, mappings=[mapping])
     assert void_mappings(issuer) == ([mapping] if is_shared and iss != ISS else [])
     assert bool(mapping_note(issuer)) is is_shared
+
+
+def test_advice_for_buildkite_names_a_claim_that_every_token_has() -> None:
+    mapping = t.RoleMapping("", [t.ClaimMatch("build_branch", "main")])
+    issuer = t.TrustedIssuer("ci", "https://agent.buildkite.com", mappings=[mapping])
+    assert mapping_note(issuer).endswith("such as organization_slug")
