@@ -319,6 +319,22 @@ def test_numbers_and_booleans_get_the_type_that_kubernetes_expects(tmp_path: Pat
 
 
 @needs_helm
+def test_extra_variables_replace_those_of_the_chart(tmp_path: Path) -> None:
+    name = {"name": "KVSTORE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}}
+    extra = [
+        {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
+        {"name": "KVSTORE_ADVERTISE_CLIENT_URLS", "value": "http://$(POD_IP):2379"},
+        {"name": "KVSTORE_LOG_LEVEL", "value": "debug"},
+    ]
+    members = chart.only(_render(tmp_path, {"extraEnvVars": [*extra, name]}), "StatefulSet")
+    variables = members["spec"]["template"]["spec"]["containers"][0]["env"]
+    assert len(variables) == len(chart.member_env(members))
+    # A value can refer only to earlier variables.
+    assert variables[0] == name
+    assert variables[-3:] == extra
+
+
+@needs_helm
 def test_jobs_are_scheduled_like_members(tmp_path: Path) -> None:
     scheduling = {
         "priorityClassName": "storage",

@@ -1,5 +1,4 @@
 {{- $v := .Values }}
-{{- $full := include "kvstore.fullname" . }}
 {{- /* kvstore.readStatefulSet renders this file again, with `readReplicas` set to their number. */}}
 {{- $isRead := not (empty .readReplicas) }}
 {{- $name := include (ternary "kvstore.readName" "kvstore.fullname" $isRead) . }}
@@ -140,98 +139,8 @@ spec:
               esac
               exec kvstore serve
           env:
-            - name: KVSTORE_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: KVSTORE_DATA_DIR
-              value: /var/lib/kvstore
-            - name: KVSTORE_LISTEN_CLIENT_URLS
-              value: {{ include "kvstore.clientScheme" . }}://0.0.0.0:{{ $v.containerPorts.client }}
-            - name: KVSTORE_ADVERTISE_CLIENT_URLS
-              value: {{ printf "%s://$(KVSTORE_NAME).%s:%d" (include "kvstore.clientScheme" .) $domain (int $v.containerPorts.client) | quote }}
-            - name: KVSTORE_LISTEN_PEER_URLS
-              value: {{ include "kvstore.peerScheme" . }}://0.0.0.0:{{ $v.containerPorts.peer }}
-            - name: KVSTORE_INITIAL_ADVERTISE_PEER_URLS
-              value: {{ include (ternary "kvstore.readPeerUrl" "kvstore.peerUrl" $isRead) (dict "root" . "name" "$(KVSTORE_NAME)") | quote }}
-            # For probes and Prometheus. This port has no TLS and exposes no keys or values.
-            - name: KVSTORE_LISTEN_METRICS_URLS
-              value: http://0.0.0.0:{{ $v.containerPorts.metrics }}
-            - name: KVSTORE_INITIAL_CLUSTER
-              value: {{ include "kvstore.founders" . | quote }}
-            - name: KVSTORE_INITIAL_CLUSTER_STATE
-              value: {{ $state }}
-            - name: KVSTORE_INITIAL_CLUSTER_TOKEN
-              value: {{ $v.initialClusterToken | quote }}
-            {{- if $needsPassword }}
-            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
-            - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
-              value: /etc/kvstore/root/password
-            {{- end }}
-            {{- if $keySecret }}
-            - name: KVSTORE_ENCRYPTION_KEY_FILE
-              value: /etc/kvstore/encryption/encryption.key
-            {{- end }}
-            - name: KVSTORE_REPLACE_DAMAGED_MEMBER
-              value: {{ $v.replaceDamagedMember | quote }}
-            - name: KVSTORE_LOG_LEVEL
-              value: {{ $v.logLevel | quote }}
-            {{- with $v.autoCompactionMode }}
-            - name: KVSTORE_AUTO_COMPACTION_MODE
-              value: {{ . | quote }}
-            {{- end }}
-            {{- with $v.autoCompactionRetention }}
-            - name: KVSTORE_AUTO_COMPACTION_RETENTION
-              value: {{ include "kvstore.string" . }}
-            {{- end }}
-            {{- if kindIs "bool" $v.autoCompactionNearQuota }}
-            - name: KVSTORE_AUTO_COMPACTION_NEAR_QUOTA
-              value: {{ $v.autoCompactionNearQuota | quote }}
-            {{- end }}
-            {{- if $v.auth.client.useAutoTLS }}
-            - name: KVSTORE_AUTO_TLS
-              value: "true"
-            {{- end }}
-            {{- if $clientSecret }}
-            - name: KVSTORE_CERT_FILE
-              value: {{ printf "/etc/kvstore/client/%s" $v.auth.client.certFilename | quote }}
-            - name: KVSTORE_KEY_FILE
-              value: {{ printf "/etc/kvstore/client/%s" $v.auth.client.certKeyFilename | quote }}
-            {{- if $v.auth.client.enableAuthentication }}
-            - name: KVSTORE_TRUSTED_CA_FILE
-              value: {{ printf "/etc/kvstore/client/%s" $v.auth.client.caFilename | quote }}
-            - name: KVSTORE_CLIENT_CERT_AUTH
-              value: "true"
-            {{- end }}
-            {{- end }}
-            {{- if $v.auth.peer.useAutoTLS }}
-            - name: KVSTORE_PEER_AUTO_TLS
-              value: "true"
-            {{- end }}
-            {{- if $peerSecret }}
-            - name: KVSTORE_PEER_CERT_FILE
-              value: {{ printf "/etc/kvstore/peer/%s" $v.auth.peer.certFilename | quote }}
-            - name: KVSTORE_PEER_KEY_FILE
-              value: {{ printf "/etc/kvstore/peer/%s" $v.auth.peer.certKeyFilename | quote }}
-            - name: KVSTORE_PEER_TRUSTED_CA_FILE
-              value: {{ printf "/etc/kvstore/peer/%s" $v.auth.peer.caFilename | quote }}
-            {{- if and $v.certManager.enabled (not $v.auth.peer.existingSecret) }}
-            # The issuer may also sign certificates for other workloads.
-            - name: KVSTORE_PEER_CERT_ALLOWED_CN
-              value: {{ $full | quote }}
-            {{- end }}
-            {{- if $v.auth.peer.enableAuthentication }}
-            - name: KVSTORE_PEER_CLIENT_CERT_AUTH
-              value: "true"
-            {{- end }}
-            {{- end }}
-            {{- include "kvstore.clientEnv" (dict "root" . "host" (printf "$(KVSTORE_NAME).%s" $domain) "port" $v.containerPorts.client) | nindent 12 }}
-            {{- range $v.extraEnvVars }}
-            {{- toYaml (list (omit . "value")) | nindent 12 }}
-            {{- if not (kindIs "invalid" .value) }}
-              value: {{ include "kvstore.string" .value }}
-            {{- end }}
-            {{- end }}
+            {{- $context := dict "root" . "isRead" $isRead "domain" $domain "state" $state "needsPassword" $needsPassword }}
+            {{- include "kvstore.mergedEnv" (list (include "kvstore.memberEnv" $context | fromYamlArray) $v.extraEnvVars) | nindent 12 }}
           {{- if or $v.extraEnvVarsCM $v.extraEnvVarsSecret }}
           envFrom:
             {{- with $v.extraEnvVarsCM }}
