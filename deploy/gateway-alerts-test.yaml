@@ -91,6 +91,17 @@ tests:
     exp_samples:
     - {labels: '{alertname="KvstoreGatewayCertificateExpires", file="old.pem"}', value: 1}
 
+- name: A rejected certificate
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_rejected_files{instance="a"}', values: 1x20}
+  - {series: 'kvstore_gateway_rejected_files{instance="b"}', values: 0x17 1x3}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayFileRejected", instance="a"}', value: 1}
+
 - name: An unreachable issuer
   interval: 1m
   input_series:

@@ -189,6 +189,16 @@ groups:
         why it still uses the previous one.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewaycertificateexpires
 
+  - alert: KvstoreGatewayFileRejected
+    expr: kvstore_gateway_rejected_files > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The gateway at {{ $labels.instance }} cannot use a replaced certificate or file.
+      description: >-
+        It keeps the previous version until it restarts. Its log names the file and the reason.
+      runbook_url: docs/runbooks/gateway.md#kvstoregatewayfilerejected
+
   - alert: KvstoreGatewayIssuerKeysUnavailable
     expr: kvstore_gateway_issuers_failing > 0
     for: 5m

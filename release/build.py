@@ -13,6 +13,7 @@ PACKAGES: Final = ("kvstore", "raft", "wal")
 CLIENT_FILES: Final = (
     "kvstore/__init__.py",
     "kvstore/atomic_file.py",
+    "kvstore/certificate_checks.py",
     "kvstore/client",
     "kvstore/documents/__init__.py",
     "kvstore/documents/dotnet.py",

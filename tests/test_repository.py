@@ -166,6 +166,7 @@ def test_import_contracts_cover_every_pure_package() -> None:
     pure = {f"kvstore.{package}" for package in ("store", *below)}
     # These are about files and the network.
     pure -= {"kvstore.atomic_file", "kvstore.file_advice", "kvstore.resolver", "kvstore.waiting"}
+    pure.remove("kvstore.certificate_checks")
     assert pure >= {"kvstore.errors", "kvstore.types", "kvstore.util"}
     assert pure - set(contracts["Pure modules do no I/O"]["source_modules"]) == set()
     assert pure - set(contracts[STATE_MACHINE]["source_modules"]) == set()

@@ -6,15 +6,17 @@ from aiohttp import web
 
 from kvstore.agent.config_url.keeper import CopyKeeper
 from kvstore.agent.request import Call, Route, json_response
+from kvstore.client.lowlevel import ClusterTracker
 from kvstore.util.prometheus import Family, gauge, labels, render
 
 _METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class MonitoringEndpoints:
-    """Reports the state of the copies."""
+    """Reports the state of the copies, and of the files with which the agent connects."""
 
-    def __init__(self, keeper: CopyKeeper) -> None:
+    def __init__(self, keeper: CopyKeeper, tracker: ClusterTracker | None) -> None:
+        self._tracker = tracker
         self._keeper = keeper
         self.routes = [
             Route("GET", "/health", self._health),
@@ -63,6 +65,11 @@ class MonitoringEndpoints:
                 "kvstore_agent_outage",
                 "Whether no member served the last request.",
                 status.is_outage,
+            ),
+            gauge(
+                "kvstore_agent_rejected_files",
+                "Whether a replaced certificate or other file is not in effect.",
+                self._tracker is not None and self._tracker.has_rejected_file(),
             ),
         ]
         return web.Response(body=render(families).encode(), headers={"Content-Type": _METRICS_TYPE})

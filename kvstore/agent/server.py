@@ -304,7 +304,7 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         stack.push_async_callback(kept.close)
         queries = Queries(cluster, indexes, kept, last_known)
         routes = [
-            *MonitoringEndpoints(keeper).routes,
+            *MonitoringEndpoints(keeper, cluster.tracker).routes,
             *KeyEndpoints(cluster, queries).routes,
             *CatalogEndpoints(queries, settings.node, settings.datacenter).routes,
             *LocalEndpoints(cluster, registry, settings.node, settings.datacenter).routes,

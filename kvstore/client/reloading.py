@@ -3,9 +3,12 @@
 import os
 import stat
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 lazy import logging
+
+from msgspec.structs import replace
 
 from kvstore.client import config
 from kvstore.client.transport.address import Address
@@ -13,6 +16,7 @@ from kvstore.client.transport.base import ENDPOINT_DEFAULT
 from kvstore.client.transport.tls import Tls, TlsOption, context_of
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ConnectionSettings
+lazy from kvstore.certificate_checks import certificate_problem, private_copies
 
 _CREDENTIALS: Final = (*config.IDENTITIES, "password")
 _UNKNOWN_VERSION: Final = (-1,)
@@ -34,6 +38,7 @@ class SettingsFiles:
     Attributes:
         values: The merged settings as text.
         settings: Their loaded form.
+        error: Why the last reload kept the previous settings, or an empty string.
 
     Raises:
         ValueError: A setting or a file is invalid.
@@ -53,7 +58,7 @@ class SettingsFiles:
         # Paths are kept absolute, because the process may change its directory.
         self._directory = _working_directory()
         self._path = self._absolute(os.fspath(path))
-        self._error = ""
+        self.error = ""
         self._versions = _versions([self._path])
         if file is None:
             file = config.from_file(path) if path else {}
@@ -67,10 +72,12 @@ class SettingsFiles:
             self.settings = self._load(self.values, self._versions, None)
         else:
             self.settings = initial._replace(tls=self._tls_of(self.values))
+        self._pair = _read_pair(self.settings)
+        """The contents of the certificate and the key that are in effect."""
 
     def reload(self) -> None:
         """Load the files that have changed. If one is invalid, log that and keep the settings."""
-        if not self._error and _versions(self._versions) == self._versions:
+        if not self.error and _versions(self._versions) == self._versions:
             return
         log = logging.getLogger("kvstore.client")
         try:
@@ -81,15 +88,44 @@ class SettingsFiles:
             values = self._merge(file)
             versions |= _versions(self._paths(values))
             settings = self._load(values, versions, self.settings)
+            is_same_context = settings.context is self.settings.context
+            pair = self._pair if is_same_context else self._checked_pair(settings)
         except (ValueError, OSError) as error:
-            if str(error) != self._error:
+            if str(error) != self.error:
                 log.error("the next start would fail: %s; keeping the previous settings", error)  # noqa: TRY400 - not a bug
-            self._error = str(error)
+            self.error = str(error)
+            self._reload_authorities()
             return
-        if settings != self.settings or self._error:
+        if settings != self.settings or self.error:
             log.info("reloaded the connection settings; endpoints: %s", ", ".join(settings.urls))
             self.settings = settings
-        self.values, self._file, self._versions, self._error = values, file, versions, ""
+        self.values, self._file, self._versions, self.error = values, file, versions, ""
+        self._pair = pair
+
+    def _checked_pair(self, settings: ConnectionSettings) -> tuple[bytes, ...]:
+        """Read the certificate and key, unless they cannot work and those in effect still can."""
+        pair, tls = _read_pair(settings), settings.tls
+        if not (pair and self._pair and pair != self._pair and isinstance(tls, Tls)):
+            return pair
+        if problem := certificate_problem(tls.cert_file, tls.key_file, is_server=False):
+            with private_copies(self._pair) as (cert, key):
+                if not certificate_problem(cert, key, is_server=False):
+                    raise ValueError(f"the certificate {tls.cert_file} cannot work: {problem}")
+        return pair
+
+    def _reload_authorities(self) -> None:
+        """Apply a readable CA file to the previous settings, whichever other file is invalid."""
+        tls = self.settings.tls
+        if not (isinstance(tls, Tls) and tls.ca_file and self.settings.context):
+            return
+        version = _version(tls.ca_file)
+        if version in (None, self._versions.get(tls.ca_file)) or (tls.cert_file and not self._pair):
+            return
+        with suppress(ValueError, OSError), private_copies(self._pair) as copies:
+            cert, key = copies or ("", "")
+            context = replace(tls, cert_file=cert, key_file=key).context()
+            self.settings = self.settings._replace(context=context)
+            self._versions = self._versions | {tls.ca_file: version}
 
     def _load(
         self, values: dict[str, str], versions: _Versions, old: ConnectionSettings | None
@@ -152,6 +188,18 @@ class SettingsFiles:
 
     def _absolute(self, path: str) -> str:
         return path and str(self._directory / path)
+
+
+def _read_pair(settings: ConnectionSettings) -> tuple[bytes, ...]:
+    """Return the contents of the client's certificate and key, if they can be read again."""
+    tls = settings.tls
+    if not (isinstance(tls, Tls) and tls.cert_file and settings.context):
+        return ()
+    paths = tls.cert_file, tls.key_file
+    try:
+        return tuple(Path(path).read_bytes() for path in paths) if all(map(_version, paths)) else ()
+    except OSError:
+        return ()
 
 
 def _working_directory() -> Path:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from kvstore.client.discovery.gateway_status import Gateway
+from kvstore.client.lowlevel import ClusterTracker
 from kvstore.gateway.active_documents import ActiveDocuments
 from kvstore.gateway.admin_server import AdminServer, closing_response, inherited_counts
 from kvstore.gateway.consumer_registry import ConsumerRegistry
@@ -136,6 +137,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
         trusted_proxies: The proxies whose ``X-Forwarded-For`` is trusted.
         trusted_headers: The identity headers that are forwarded only from those proxies.
         instance_tls: The TLS configuration for instances, or None to trust the system's CAs.
+        tracker: Reloads the files of the connection to the store, or None.
         shutdown_delay: Seconds to keep accepting connections on shutdown, while reporting not
             ready.
         dns: The sockets on which to serve DNS, shared by all workers, or None.
@@ -155,6 +157,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     trusted_proxies: Networks = ()
     trusted_headers: frozenset[bytes] = frozenset()
     instance_tls: OutgoingTls | None = None
+    tracker: ClusterTracker | None = None
     dns: DnsSockets | None = None
 
 
@@ -397,6 +400,14 @@ class Worker:
         self._dispatcher.revision = max(each.revision for each in self._caches)
         self._registration.changed.set()
 
+    def _count_rejected_files(self) -> int:
+        count = self._dispatcher.balancer.tls.count_rejected()
+        if self._tls is not None:
+            count += self._tls.count_rejected()
+        if self._settings.tracker is not None and self._settings.tracker.has_rejected_file():
+            count += 1
+        return count
+
     def _measure(self) -> Counts:
         self._records.count_dropped()
         counts, dispatcher = self._records.counts, self._dispatcher
@@ -408,6 +419,7 @@ class Worker:
         counts.resting = {(each.service, each.name): True for each in dispatcher.balancer.resting()}
         expiries = self._tls.expiries() if self._tls else {}
         counts.certificates = {path: round(end - wall_clock()) for path, end in expiries.items()}
+        counts.rejected_files = self._count_rejected_files()
         counts.invalid_documents = self._documents.count_invalid()
         counts.failing_services = self._failing_services.last_changes()
         counts.issuers_failing = list(self._registry.keys.failures)

@@ -51,21 +51,37 @@ class Authority:
         chain = b"".join(part.bytes() for part in made.cert_chain_pems)
         return self._write(name, chain, made.private_key_pem.bytes())
 
+    def pair_for(
+        self, name: str, purpose: x509.ObjectIdentifier, begins: datetime.datetime | None = None
+    ) -> tuple[str, str]:
+        """Like ``pair``, but for one purpose, and valid from yesterday or from ``begins``."""
+        hosts = x509.SubjectAlternativeName([x509.DNSName(HOSTS[0])])
+        return self._sign(name, [hosts, x509.ExtendedKeyUsage([purpose])], begins)
+
     def pair_with_raw_names(self, name: str, alternatives: bytes) -> tuple[str, str]:
         """Like ``pair``, but with raw DER subject alternative names, which may be malformed."""
+        oid = x509.SubjectAlternativeName.oid
+        return self._sign(name, [x509.UnrecognizedExtension(oid, alternatives)])
+
+    def _sign(
+        self,
+        name: str,
+        extensions: Sequence[x509.ExtensionType],
+        begins: datetime.datetime | None = None,
+    ) -> tuple[str, str]:
         now = datetime.datetime.now(datetime.UTC)
         key = ec.generate_private_key(ec.SECP256R1())
-        oid = x509.SubjectAlternativeName.oid
         builder = (
             x509.CertificateBuilder()
             .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
             .issuer_name(self._own.subject)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - DAY)
+            .not_valid_before(begins or now - DAY)
             .not_valid_after(now + DAY)
-            .add_extension(x509.UnrecognizedExtension(oid, alternatives), critical=False)
         )
+        for extension in extensions:
+            builder = builder.add_extension(extension, critical=False)
         pem = serialization.Encoding.PEM
         secret = key.private_bytes(
             pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

@@ -226,6 +226,7 @@ def run(
         buffers=SharedBuffers(count),
         shutdown_delay=shutdown_delay,
         instance_tls=instance_tls,
+        tracker=tracker,
         trusted_proxies=proxies,
         trusted_headers=headers,
         dns=_dns_sockets(listen_dns, dns_zone),

@@ -45,6 +45,8 @@ class SettingsSource(Protocol):
     """The origin of a client's settings."""
 
     settings: ConnectionSettings
+    error: str
+    """Why the last reload kept the previous settings, or an empty string."""
 
     def reload(self) -> None:
         """Replace ``settings`` if the files have changed. Unchanged parts stay the same objects."""
@@ -90,6 +92,11 @@ class ClusterTracker:
                 self._replacements = Replacements()
             self._combine(configured)
         return self._settings
+
+    def has_rejected_file(self) -> bool:
+        """Reload the files if that is due, and return whether one could not be used."""
+        self.settings()
+        return bool(self._source.error)
 
     def _combine(self, configured: ConnectionSettings) -> None:
         learned = self._replacements.urls

@@ -104,6 +104,7 @@ class Counts(msgspec.Struct):
         revision_age_seconds: The time since the store last confirmed that revision as its latest.
         is_store_connected: Whether the worker is receiving changes.
         certificates: The seconds until each certificate in effect expires, by file.
+        rejected_files: The number of replaced files whose previous version is still in effect.
         issuers_failing: The names of the issuers whose keys the last fetch could not load.
         failing_services: The revision of the last change of each service that fails requests.
     """
@@ -130,6 +131,7 @@ class Counts(msgspec.Struct):
     skipped_collections: int = 0
     certificates: dict[str, int] = {}
     issuers_failing: list[str] = []
+    rejected_files: int = 0
     failing_services: dict[str, int] = {}
 
     def add(self, outcome: RequestOutcome) -> None:
@@ -209,6 +211,7 @@ def total(workers: Iterable[Counts]) -> Counts:
             )
         for path, left in counts.certificates.items():
             result.certificates[path] = min(left, result.certificates.get(path, left))
+        result.rejected_files = max(result.rejected_files, counts.rejected_files)
         result.issuers_failing = sorted({*result.issuers_failing, *counts.issuers_failing})
         result.retry_budget_exhausted += counts.retry_budget_exhausted
         result.spans_dropped += counts.spans_dropped
@@ -313,6 +316,11 @@ def _other_families(counts: Counts) -> Iterator[Family]:
         "kvstore_gateway_issuers_failing",
         "Issuers whose keys a worker could not load at its last attempt.",
         len(counts.issuers_failing),
+    )
+    yield gauge(
+        "kvstore_gateway_rejected_files",
+        "Replaced certificates and other files whose previous version is still in effect.",
+        counts.rejected_files,
     )
     yield Family(
         "kvstore_gateway_certificate_seconds_left",

@@ -312,6 +312,7 @@ def test_copy_is_refreshed_and_replaces_an_unreadable_document(
         assert "good/base/ + good/prod/ as json" in finding.advice
         metrics = read_url(f"http://127.0.0.1:{api.port}/metrics")
         assert b"\nkvstore_agent_unreadable_documents 1.0\n" in metrics
+        assert b"\nkvstore_agent_rejected_files 0.0\n" in metrics
         assert b'\nkvstore_agent_copies{refreshed="true"} 1.0\n' in metrics
         assert fresh(api, f"{path}&optional=good/prod/").json() == {"host": "localhost"}
         assert fresh(api, path, {"If-None-Match": copy.headers["ETag"]}).status == 409

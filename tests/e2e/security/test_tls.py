@@ -237,7 +237,9 @@ def test_valid_certificate_is_reloaded_and_broken_one_is_not(
         assert presented_name(strict) == "first"
         # Existing connections stay open.
         client.put(b"open", b"2")
-    assert "keeping the previous TLS configuration: --key-file" in strict.member.log(10_000)
+    assert f"keeping the previous version of {strict.server[0]}: --key-file" in strict.member.log(
+        10_000
+    )
 
 
 def test_plain_http_gets_https_hint_and_is_counted(strict: MutualTlsNode) -> None:

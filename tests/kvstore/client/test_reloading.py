@@ -1,12 +1,17 @@
 """A running client reads its files again."""
 
 import shutil
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kvstore import aconnect, connect
+from kvstore.certificate_checks import handshake
 from kvstore.errors import ErrorKind
+from kvstore.shared.http.tls.contexts import server_context
+from kvstore.shared.http.tls.settings import TlsSettings
 from tests.support.async_adapter import AsyncAdapter
 from tests.support.certificates import Authority
 
@@ -86,6 +91,36 @@ def test_arguments_keep_their_precedence(file):
         file.write_text(f"endpoints: {B}\ntoken: newer")
         db.transport.refresh(after_failure=True)
         assert ([each.url for each in db.transport.endpoints], db.transport.token()) == ([C], "own")
+
+
+def test_certificate_that_cannot_work_is_rejected_but_blocks_no_new_ca(file, tmp_path, caplog):
+    authority = Authority(tmp_path)
+    cert, key = authority.pair("client")
+    file.write_text(f"endpoints: a:1\ncacert: {authority.file}\ncert: {cert}\nkey: {key}")
+    clients = shutil.copy(authority.file, tmp_path / "clients.pem")
+    with connect(config=file) as db:
+
+        def reloaded():
+            db.transport.refresh(after_failure=True)
+            return db.transport.endpoints[0].context
+
+        first = reloaded()
+        authority.pair("client", ends=datetime(2020, 1, 1, tzinfo=UTC))
+        assert reloaded() is first
+        authority.pair_for("client", ExtendedKeyUsageOID.SERVER_AUTH)
+        assert reloaded() is first
+        assert "certificate has expired" in caplog.text
+        assert "certificate purpose" in caplog.text
+
+        server_cert, server_key = Authority(tmp_path).pair("server")
+        server = TlsSettings(
+            port="client", cert_file=server_cert, key_file=server_key, trusted_ca_file=str(clients)
+        )
+        second = reloaded()
+        handshake(server_context(server), second, "localhost")
+        assert reloaded() is second
+        authority.pair("client")
+        assert reloaded() is not second
 
 
 def test_certificate_is_replaced_only_together_with_its_key(file, tmp_path, monkeypatch):

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections import defaultdict
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -83,6 +84,15 @@ async def exported_labels(gateways: Gateways, directory: Path) -> dict[str, set[
     for series in await running.metrics():
         exported[series.partition("{")[0]] |= {*re.findall(r'(\w+)="', series), *TARGET_LABELS}
     return dict(exported)
+
+
+async def test_rejected_certificate_is_counted(gateways: Gateways, tmp_path: Path) -> None:
+    authority, addresses = Authority(tmp_path), ["127.0.0.1:0", "https://127.0.0.1:0"]
+    cert, key = authority.pair("server")
+    tls = incoming_tls(TlsSettings(port="client", cert_file=cert, key_file=key), addresses)
+    authority.pair("server", ends=datetime(2020, 1, 1, tzinfo=UTC))
+    running = await gateways.start(open_sockets("--listen", addresses, tls))
+    assert (await running.metrics())["kvstore_gateway_rejected_files"] == 1
 
 
 async def test_every_label_in_alerts_and_dashboard_is_exported(

@@ -3,6 +3,7 @@
 import asyncio
 
 from kvstore.shared.http.tls.contexts import DialContext, Watched, dial_context
+from kvstore.shared.http.tls.last_valid import LastValidFiles
 from kvstore.shared.http.tls.settings import TlsSettings
 
 
@@ -18,6 +19,7 @@ class OutgoingTls:
 
     def __init__(self, settings: TlsSettings) -> None:
         self._settings = settings
+        self._files = LastValidFiles(settings)
         self._contexts: dict[str, Watched[DialContext]] = {}
         """One context per ALPN protocol (RFC 7301)."""
         if settings.files:
@@ -26,11 +28,16 @@ class OutgoingTls:
 
     def _watched(self, protocol: str) -> Watched[DialContext]:
         def build() -> DialContext:
-            context = dial_context(self._settings)
+            with self._files.usable() as usable:
+                context = dial_context(usable)
             context.set_alpn_protocols([protocol])
             return context
 
-        return Watched(build, self._settings.files)
+        return Watched(build, self._settings.files, self._files.version)
+
+    def count_rejected(self) -> int:
+        """Return the number of replaced files that are not in effect."""
+        return self._files.count_rejected()
 
     async def options(self, server_name: str, protocol: str) -> tuple[DialContext, str]:
         """Return the TLS arguments for ``create_connection``.

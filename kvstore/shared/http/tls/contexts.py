@@ -1,8 +1,7 @@
 """OpenSSL contexts that are reloaded when their files change.
 
 Each handshake first checks the files' metadata, so a replaced certificate, key, CA or CRL applies
-to the next connection. If the new files are unusable, such as a certificate whose key has not
-arrived yet, the previous context stays in effect.
+to the next connection. ``last_valid.py`` decides which of the new files take effect.
 """
 
 import logging
@@ -25,7 +24,7 @@ FILE_BYTES_MAX: Final = 16 * 1024 * 1024
 """A misconfigured path may name anything, even a device."""
 
 BUILD_RETRY_SECONDS: Final = 1.0
-"""The retry interval for unusable files that have not changed. Each attempt takes milliseconds, and
+"""The retry interval for a context that could not be built. Each attempt takes milliseconds, and
 clients can connect at any rate.
 """
 
@@ -81,7 +80,7 @@ def server_context(settings: TlsSettings, *, allows_unused: bool = False) -> ssl
         context = _server_context(settings, cert, key) if seen else default
         coverage = sni.coverage_of(cert, read_file("--cert-file", cert))
         if coverage.names in by_names and coverage not in seen:
-            _load_pair(by_names[coverage.names], settings, "cert-file", cert, key)
+            load_pair(by_names[coverage.names], settings, "cert-file", cert, key)
         elif seen and all(name in by_name for name in coverage.names):
             problem = (
                 f"--cert-file {cert}: would never be selected, because it has no DNS name that an "
@@ -103,7 +102,7 @@ def _server_context(settings: TlsSettings, cert: str, key: str) -> ssl.SSLContex
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _configure(context, settings)
     context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
-    _load_pair(context, settings, "cert-file", cert, key)
+    load_pair(context, settings, "cert-file", cert, key)
     if settings.port == "client":
         context.set_alpn_protocols(list(settings.alpn))
     if settings.trusted_ca_file:
@@ -135,9 +134,9 @@ def dial_context(settings: TlsSettings) -> DialContext:
         context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     if settings.dial_cert_file:
         cert, key = settings.dial_cert_file, settings.dial_key_file
-        _load_pair(context, settings, "client-cert-file", cert, key)
+        load_pair(context, settings, "client-cert-file", cert, key)
     elif settings.cert_file:
-        _load_pair(context, settings, "cert-file", settings.cert_file, settings.key_file)
+        load_pair(context, settings, "cert-file", settings.cert_file, settings.key_file)
     return context
 
 
@@ -153,24 +152,29 @@ def _configure(context: ssl.SSLContext, settings: TlsSettings) -> None:
 
 
 def _trust(context: ssl.SSLContext, settings: TlsSettings) -> None:
-    _load_authorities(context, settings.flag("trusted-ca-file"), settings.trusted_ca_file)
+    load_authorities(context, settings.flag("trusted-ca-file"), settings.trusted_ca_file)
     # As in Go, trust every certificate in the file, including intermediate CAs.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if settings.crl_file:
-        flag = settings.flag("crl-file")
-        if b"-----BEGIN X509 CRL-----" not in read_file(flag, settings.crl_file):
-            raise ConfigError(
-                f"{flag} {settings.crl_file}: contains no PEM certificate revocation list; "
-                "convert DER with 'openssl crl -inform DER -in FILE -out NEW'"
-            )
-        try:
-            context.load_verify_locations(settings.crl_file)
-        except ssl.SSLError as error:
-            raise ConfigError(f"{flag} {settings.crl_file}: {reason(error)}") from error
-        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+        load_revocations(context, settings.flag("crl-file"), settings.crl_file)
 
 
-def _load_authorities(context: ssl.SSLContext, flag: str, path: str) -> None:
+def load_revocations(context: ssl.SSLContext, flag: str, path: str) -> None:
+    """Make a context reject the certificates in a revocation list, or raise ``ConfigError``."""
+    if b"-----BEGIN X509 CRL-----" not in read_file(flag, path):
+        raise ConfigError(
+            f"{flag} {path}: contains no PEM certificate revocation list; "
+            "convert DER with 'openssl crl -inform DER -in FILE -out NEW'"
+        )
+    try:
+        context.load_verify_locations(path)
+    except ssl.SSLError as error:
+        raise ConfigError(f"{flag} {path}: {reason(error)}") from error
+    context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+
+
+def load_authorities(context: ssl.SSLContext, flag: str, path: str) -> None:
+    """Make a context trust the CAs in a file, or raise ``ConfigError``."""
     data = read_file(flag, path)
     try:
         context.load_verify_locations(cadata=data.decode("ascii", "ignore"))
@@ -180,9 +184,10 @@ def _load_authorities(context: ssl.SSLContext, flag: str, path: str) -> None:
         ) from error
 
 
-def _load_pair(
+def load_pair(
     context: ssl.SSLContext, settings: TlsSettings, name: str, cert: str, key: str
 ) -> None:
+    """Load the certificate of the option ``name`` and its key, or raise ``ConfigError``."""
     cert_flag = settings.flag(name)
     key_flag = settings.flag(name.replace("cert-file", "key-file"))
     if b"-----BEGIN CERTIFICATE-----" not in read_file(cert_flag, cert):
@@ -237,20 +242,24 @@ def reason(error: BaseException) -> str:
 
 
 class Watched[C: ssl.SSLContext]:
-    """A context that is rebuilt when one of its files changes.
+    """A context that is rebuilt when its files change.
 
     Args:
         build: Builds the context from the files, or raises ConfigError.
-        files: The paths to watch.
+        files: The paths of the files, for the log.
+        version: Returns a value that changes whenever ``build`` would load other contents.
 
     Raises:
         ConfigError: The first build failed.
     """
 
-    def __init__(self, build: Callable[[], C], files: tuple[str, ...]) -> None:
+    def __init__(
+        self, build: Callable[[], C], files: tuple[str, ...], version: Callable[[], object]
+    ) -> None:
         self._build = build
         self._files = files
-        self._seen = self._stat()
+        self._version = version
+        self._seen = version()
         self._failed: object = None
         self._retry_at = 0.0
         self._context = build()
@@ -259,7 +268,7 @@ class Watched[C: ssl.SSLContext]:
         """Return the context for a new connection, or the last valid one if the files are
         unusable.
         """
-        seen = self._stat()
+        seen = self._version()
         now = time.monotonic()
         if seen != self._seen and (seen != self._failed or now >= self._retry_at):
             self._retry_at = now + BUILD_RETRY_SECONDS
@@ -274,16 +283,17 @@ class Watched[C: ssl.SSLContext]:
                 log.info("reloaded %s", ", ".join(self._files))
         return self._context
 
-    def _stat(self) -> list[tuple[int, ...] | None]:
-        """Return the file metadata that identifies the current contents."""
-        versions: list[tuple[int, ...] | None] = []
-        for path in self._files:
-            try:
-                status = os.stat(path)
-            except OSError:
-                versions.append(None)
-            else:
-                # The change time also reveals corrected permissions.
-                times = status.st_mtime_ns, status.st_ctime_ns
-                versions.append((status.st_dev, status.st_ino, status.st_size, *times))
-        return versions
+
+def file_versions(paths: tuple[str, ...]) -> list[tuple[int, ...] | None]:
+    """Return the file metadata that identifies the current contents."""
+    versions: list[tuple[int, ...] | None] = []
+    for path in paths:
+        try:
+            status = os.stat(path)
+        except OSError:
+            versions.append(None)
+        else:
+            # The change time also reveals corrected permissions.
+            times = status.st_mtime_ns, status.st_ctime_ns
+            versions.append((status.st_dev, status.st_ino, status.st_size, *times))
+    return versions

@@ -70,7 +70,7 @@ class Port:
         """The hosts for which ``self_check`` has failed."""
         self.client_certificates = clients
         if any(is_https(url) for url in urls):
-            self._listen = Watched(self._build, settings.files)
+            self._listen = Watched(self._build, settings.files, self._files.version)
 
     def _build(self) -> ssl.SSLContext:
         with self._files.usable() as usable:
@@ -109,7 +109,7 @@ class Port:
         return self._ends
 
     def check_files(self) -> None:
-        """Load the files as a new process would, and raise ``ConfigError`` if it could not."""
+        """Raise ``ConfigError`` if a new process could not load the files, or work with them."""
         if self._settings.self_signed:
             # A start generates these files again.
             return
@@ -117,19 +117,31 @@ class Port:
             server_context(self._settings, allows_unused=False)
         if self._dial is not None:
             dial_context(self._settings)
+        if self._listen is not None or self._dial is not None:
+            self._files.check()
 
     def incoming(self) -> IncomingTls:
         """Return the TLS settings for a listener."""
         assert self._listen is not None, "the port was created without an https URL"
         clients = self.client_certificates
-        return IncomingTls(self._listen, self._settings, lambda: self._ends_by_file, clients)
+        return IncomingTls(
+            self._listen,
+            self._settings,
+            lambda: self._ends_by_file,
+            clients,
+            self._files.count_rejected,
+        )
 
     def self_check(self, hosts: Sequence[str]) -> None:
-        """Log the TLS errors that other members will hit when they connect to this one."""
+        """Log the TLS errors that other members will hit when they connect to this one.
+
+        Renewed certificates get the same check.
+        """
         if self._listen is None:
             return
+        self._files.peer_hosts = tuple(dict.fromkeys(hosts))
         server, dial = self._listen.current(), self.dial_context()
-        for host in dict.fromkeys(hosts):
+        for host in self._files.peer_hosts:
             problem = check_handshake(server, dial, host)
             if problem:
                 self.unreachable_hosts.append(host)
@@ -150,8 +162,12 @@ class Port:
                 for the first time.
         """
         if self._dial is None:
-            self._dial = Watched(lambda: dial_context(self._settings), self._settings.files)
+            self._dial = Watched(self._build_dial, self._settings.files, self._files.version)
         return self._dial.current()
+
+    def _build_dial(self) -> DialContext:
+        with self._files.usable() as usable:
+            return dial_context(usable)
 
 
 def _log_certificates(settings: TlsSettings) -> None:

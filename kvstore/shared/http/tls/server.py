@@ -24,6 +24,7 @@ class IncomingTls:
         settings: The allowed client certificates.
         expiries: Returns the expiry times of the files in the current context.
         clients: Records the certificates of allowed clients.
+        count_rejected: Returns the number of replaced files that are not in effect.
     """
 
     def __init__(
@@ -32,7 +33,9 @@ class IncomingTls:
         settings: TlsSettings,
         expiries: Callable[[], dict[str, float]] = dict,
         clients: ClientCertificates | None = None,
+        count_rejected: Callable[[], int] = int,
     ) -> None:
+        self.count_rejected = count_rejected
         self._clients = clients
         self._expiries = expiries
         self._contexts = contexts

@@ -5,6 +5,7 @@ import os
 import ssl
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -189,10 +190,14 @@ def shown(context: ssl.SSLContext, authority: Authority) -> int:
     return x509.load_der_x509_certificate(data).serial_number
 
 
+def watch(build: Callable[[], ssl.SSLContext], settings: TlsSettings) -> Watched[ssl.SSLContext]:
+    return Watched(build, settings.files, lambda: contexts.file_versions(settings.files))
+
+
 def test_context_is_rebuilt_only_when_a_file_changes(
     authority: Authority, settings: TlsSettings
 ) -> None:
-    watched = Watched(lambda: server_context(settings), settings.files)
+    watched = watch(lambda: server_context(settings), settings)
     first = watched.current()
     assert watched.current() is first
     serial = shown(first, authority)
@@ -203,7 +208,7 @@ def test_context_is_rebuilt_only_when_a_file_changes(
 def test_unusable_file_keeps_the_previous_context_and_logs_once(
     authority: Authority, settings: TlsSettings, caplog: pytest.LogCaptureFixture
 ) -> None:
-    watched = Watched(lambda: server_context(settings), settings.files)
+    watched = watch(lambda: server_context(settings), settings)
     first = watched.current()
     key = Path(settings.key_file)
     right = key.read_bytes()
@@ -229,7 +234,7 @@ def test_unusable_file_is_not_retried_on_every_connection(
         tries.append(seconds)
         return server_context(settings)
 
-    watched = Watched(build, settings.files)
+    watched = watch(build, settings)
     Path(settings.key_file).write_bytes(b"half")
     for seconds in (1001.0, 1001.5, 1001.9, 1002.0, 1002.5):  # noqa: B007 (the clock's)
         watched.current()

@@ -1,19 +1,29 @@
-"""One unusable TLS file does not block changes to the others."""
+"""A TLS file that cannot work replaces none that does, and does not block the others."""
 
 import datetime
 import ssl
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from cryptography.x509.oid import ExtendedKeyUsageOID as Purpose
 
+from kvstore.errors import ConfigError
+from kvstore.shared.http.tls import last_valid
+from kvstore.shared.http.tls.client import OutgoingTls
+from kvstore.shared.http.tls.contexts import server_context
+from kvstore.shared.http.tls.hostnames import common_name
 from kvstore.shared.http.tls.node_tls import Port
+from kvstore.shared.http.tls.self_check import check_handshake
 from kvstore.shared.http.tls.server import IncomingTls
 from kvstore.shared.http.tls.settings import TlsSettings
 from tests.kvstore.shared.http.tls.support import meet, served_name
-from tests.support.certificates import Authority
+from tests.support.certificates import DAY, Authority
 
 HOSTS = ("a.test", "b.test", "c.test")
 END = datetime.datetime(2099, 1, 1, tzinfo=datetime.UTC)
+NOW = datetime.datetime.now(datetime.UTC)
 
 
 def _serve(authority: Authority, trusted_ca_file: str = "") -> IncomingTls:
@@ -80,3 +90,123 @@ def test_authorities_and_certificates_change_independently(tmp_path: Path) -> No
     Authority(tmp_path, "clients")
     with pytest.raises(ssl.SSLError, match="CERTIFICATE_VERIFY_FAILED"):
         meet(tls.context(), client, "c.test")
+
+
+def _peer(authority: Authority, ends: datetime.datetime | None = None) -> Port:
+    cert, key = authority.pair("peer", "old", ends=ends)
+    settings = TlsSettings(
+        port="peer",
+        cert_file=cert,
+        key_file=key,
+        trusted_ca_file=authority.file,
+        crl_file=authority.revoke(),
+    )
+    port = Port(settings, ["https://localhost:1"])
+    port.self_check(["localhost"])
+    return port
+
+
+def _peer_problem(port: Port) -> str:
+    return check_handshake(port.incoming().context(), port.dial_context(), "localhost")
+
+
+def _name(port: Port) -> str | None:
+    return common_name(meet(port.incoming().context(), port.dial_context()).getpeercert())
+
+
+@pytest.mark.parametrize(
+    ("renew", "reason"),
+    [
+        (lambda ca, _: ca.pair("peer", ends=NOW - DAY), "has expired"),
+        (lambda ca, _: ca.pair_for("peer", Purpose.SERVER_AUTH, NOW + DAY / 2), "not yet valid"),
+        (lambda ca, _: ca.pair_for("peer", Purpose.SERVER_AUTH), "certificate purpose"),
+        (lambda ca, _: ca.pair_for("peer", Purpose.CLIENT_AUTH), "certificate purpose"),
+        (lambda ca, _: ca.pair("peer", hosts=["other.test"]), "mismatch"),
+        (lambda ca, _: ca.revoke(ca.pair("peer")[0]), "revoked"),
+        (lambda _, folder: Authority(folder, "other").pair("peer"), "issuer"),
+    ],
+)
+def test_peer_certificate_that_cannot_work_is_rejected_and_reported(
+    tmp_path: Path, renew: Callable[[Authority, Path], object], reason: str
+) -> None:
+    authority = Authority(tmp_path)
+    port = _peer(authority)
+    renew(authority, tmp_path)
+    with pytest.raises(ConfigError, match=f"--peer-cert-file .*{reason}"):
+        port.check_files()
+    assert _peer_problem(port) == ""
+    authority.pair("peer", "new")
+    assert _name(port) == "new"
+    port.check_files()
+
+
+def test_certificate_of_a_new_authority_waits_for_it(tmp_path: Path) -> None:
+    port = _peer(Authority(tmp_path))
+    new = Authority(tmp_path, "new")
+    new.pair("peer", "new")
+    assert _name(port) == "old"
+    new.revoke()
+    Path(new.file).replace(tmp_path / "ca.pem")
+    assert _name(port) == "new"
+
+
+def test_certificate_is_tried_again_until_it_is_valid(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(last_valid, "RETRY_SECONDS", 0.0)
+    authority = Authority(tmp_path)
+    tls = _serve(authority)
+    begins = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=2)
+    authority.pair_for("a.test", Purpose.SERVER_AUTH, begins)
+    context = tls.context()
+    assert tls.count_rejected() == 1
+    assert tls.context() is context
+    time.sleep(2)
+    assert served_name(tls.context(), "localhost") == "a.test"
+    assert tls.count_rejected() == 0
+
+
+def test_check_that_the_previous_certificate_fails_blocks_no_renewal(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    port = _peer(authority, ends=NOW - DAY)
+    authority.pair("peer", "new", ["other.test"])
+    port.check_files()
+    assert port.certificate_expiries()["--peer-cert-file"] > NOW.timestamp()
+
+
+def test_expired_revocation_list_hides_no_other_problem(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    port = _peer(authority)
+    authority.revoke(ends=NOW - DAY / 2)
+    authority.pair_for("peer", Purpose.SERVER_AUTH)
+    assert "CRL has expired" in _peer_problem(port)
+    authority.revoke()
+    assert _peer_problem(port) == ""
+
+
+@pytest.mark.parametrize("damaged", ["peer-key.pem", "ca.pem"])
+def test_revocation_applies_whatever_else_is_wrong(tmp_path: Path, damaged: str) -> None:
+    authority = Authority(tmp_path)
+    port = _peer(authority)
+    (tmp_path / damaged).write_text("half")
+    authority.revoke(str(tmp_path / "peer.pem"))
+    assert "revoked" in _peer_problem(port)
+
+
+async def test_certificate_for_instances_needs_client_authentication(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    cert, key = authority.pair("server")
+    instance = TlsSettings(
+        port="client", cert_file=cert, key_file=key, trusted_ca_file=authority.file
+    )
+    cert, key = authority.pair("gateway")
+    tls = OutgoingTls(
+        TlsSettings(
+            port="instance", dial_cert_file=cert, dial_key_file=key, trusted_ca_file=authority.file
+        )
+    )
+    for purpose, count in ((Purpose.SERVER_AUTH, 1), (Purpose.CLIENT_AUTH, 0)):
+        authority.pair_for("gateway", purpose)
+        context, host = await tls.options("localhost", "http/1.1")
+        assert check_handshake(server_context(instance), context, host) == ""
+        assert tls.count_rejected() == count
