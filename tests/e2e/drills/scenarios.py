@@ -388,12 +388,13 @@ def expired_certificates(site: Site) -> None:
     """A cluster with ``--days``. Open connections outlive a certificate, so two members restart."""
     with site.in_production():
         prod = site.directory / "prod"
-        five_seconds = cast("int", 5 / 86_400)
+        # The members must load them before they expire.
+        twenty_seconds = cast("int", 20 / 86_400)
         site.operator.run(["kvstore init renew ./prod --days 90"])
         authority = Authority.load(prod)
         for machine in site.founders:
             for file, name in (("server.pem", SERVER_NAME), ("peer.pem", PEER_NAME)):
-                data = authority.issue(name, [machine.host], five_seconds)
+                data = authority.issue(name, [machine.host], twenty_seconds)
                 (prod / machine.name / file).write_bytes(data)
         [commands] = blocks(TLS, "Renew certificates")
         site.operator.run(commands[1:])
