@@ -14,7 +14,7 @@ import click
 from kvstore.changes.permissions import check_backup
 from kvstore.cli.backup.age_keys import Encryption, encryption_options
 from kvstore.cli.backup.metrics_server import MetricsServer
-from kvstore.cli.backup.no_quorum import survivor_advice
+from kvstore.cli.backup.no_quorum import confirmed_header, survivor_advice
 from kvstore.cli.backup.restore import disk_errors, no_loop
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
@@ -37,7 +37,6 @@ from kvstore.member.backup.create import (
 from kvstore.member.backup.destinations import BackupDestination, open_destination
 from kvstore.member.backup.metrics import BackupMetrics
 from kvstore.tools.common.hints import describe_error
-from kvstore.types import ResponseHeader
 from wal.disk import OsDisk
 from wal.errors import DiskFullError, WalError, disk_error
 
@@ -155,23 +154,13 @@ def backup(
 def _preview(client: Client, place: BackupDestination, keep: Retention) -> None:
     """Print which old backups the next backup would remove."""
     check_backup(client)
-    header = _header(client)
+    header = confirmed_header(client)
     now = datetime.now(UTC)
     new = BackupInfo(name_prefix(header.cluster_id, now), now, header.cluster_id, header.revision)
     expired = outdated(place, new, keep)
     print(
         f"would take a backup, and remove {counted(len(expired), 'older one')}", *expired, sep="\n"
     )
-
-
-def _header(client: Client) -> ResponseHeader:
-    """Return the cluster's ID and revision.
-
-    The read is linearizable, because a partitioned member would return stale values.
-    """
-    header = client.get(b"\0").header
-    assert header is not None, "a response has a header"
-    return header
 
 
 class Job(NamedTuple):
@@ -222,7 +211,7 @@ class Job(NamedTuple):
             The number of seconds until the next backup is due.
         """
         try:
-            header = _header(self.client)
+            header = confirmed_header(self.client)
         except KvstoreError:
             self._recall_without_cluster()
             raise

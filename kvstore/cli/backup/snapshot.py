@@ -3,7 +3,6 @@
 ``save`` contacts a member. ``status`` and ``restore`` work offline, on a file or a URL.
 """
 
-import contextlib
 import os
 import sys
 from collections.abc import Callable
@@ -20,18 +19,18 @@ from kvstore.cli.backup.age_keys import (
     or_cluster_key,
 )
 from kvstore.cli.backup.keys import decryption_option, reading_keys
-from kvstore.cli.backup.no_quorum import survivor_advice
+from kvstore.cli.backup.no_quorum import confirmed_header, survivor_advice
 from kvstore.cli.backup.point_in_time import BackupReader, point_in_time_options
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
 from kvstore.client import Client
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.backup import BUMP_REVISION
-from kvstore.shared.runtime.portable import set_mode
+from kvstore.types import ResponseHeader
 from kvstore.util.sizes import format_size
-from wal.durability import sync_directory, sync_file
-lazy from kvstore.member.backup.destinations import summarize_path_or_url
-lazy from kvstore.member.backup.encryption import encrypt
+lazy from kvstore.member.backup.create import BackupSource, save_as
+lazy from kvstore.member.backup.destinations import BackupDirectory, summarize_path_or_url
 lazy from wal.disk import OsDisk
 
 
@@ -42,40 +41,33 @@ def snapshot() -> None:
 
 @snapshot.command(forms=FORMS)
 @click.argument("file", type=click.Path(dir_okay=False))
+@click.option(
+    "--allow-stale",
+    is_flag=True,
+    help="Save the member's own data without a quorum, although it may lack acknowledged writes.",
+)
 @encryption_options
 @client_command
-def save(client: Client, file: str, encryption: Encryption) -> None:
+def save(client: Client, file: str, encryption: Encryption, *, allow_stale: bool) -> None:
     """Save a snapshot of a member to FILE.
 
-    FILE appears only after it has been downloaded completely, verified against its SHA-256, and
-    synced to disk. Only you can read it, because it contains every key and all password hashes.
-    The snapshot of a store that is encrypted at rest needs a key, or --plaintext.
+    FILE appears only after it has been synced to disk, read back and verified, and only if it has
+    every acknowledged write. Only you can read it, because it contains every key and all password
+    hashes. The snapshot of a store that is encrypted at rest needs a key, or --plaintext.
     """
-    if "://" in file:
-        raise click.UsageError("FILE must be a local path; for a URL, use 'kvstore backup --to'")
-    with survivor_advice():
-        recipients = encryption.recipients(client)
-    part = Path(f"{file}.part")
+    path = _checked_path(file)
     downloads = []
 
     def fetch(write: Callable[[bytes], object]) -> None:
         downloads.append(client.save_snapshot(write, progress=_DownloadProgress()))
 
-    try:
-        with survivor_advice(), open(part, "wb", opener=_open_private) as sink:
-            if recipients:
-                encrypt(fetch, recipients, sink.write)
-            else:
-                fetch(sink.write)
-            sink.flush()
-            sync_file(sink.fileno())
-        part.replace(file)
-        sync_directory(part.parent)
-    except OSError as error:
-        raise click.ClickException(f"{error.filename or file}: {error.strerror}") from error
-    finally:
-        with contextlib.suppress(OSError):
-            part.unlink()
+    with survivor_advice():
+        header = ResponseHeader() if allow_stale else _current_header(client)
+        recipients = encryption.recipients(client)
+        source = BackupSource(header.cluster_id, header.revision, fetch, allows_etcd=True)
+        directory = BackupDirectory(OsDisk(no_loop), str(path.parent))
+        with disk_errors(file):
+            save_as(directory, path.name, source, recipients)
     print(f"Snapshot saved at {file}")
     [saved] = downloads
     # The checksum is that of the plaintext.
@@ -83,6 +75,48 @@ def save(client: Client, file: str, encryption: Encryption) -> None:
     print(f"{format_size(saved.size_bytes, decimal=True)}, {form}", file=sys.stderr)
     if saved.version:
         print(f"Server version {saved.version}", file=sys.stderr)
+    if allow_stale:
+        print(
+            "warning: no quorum has confirmed this snapshot, so it may lack acknowledged writes",
+            file=sys.stderr,
+        )
+
+
+def _checked_path(file: str) -> Path:
+    """Return the path for a snapshot, unless it could not be verified there."""
+    if "://" in file:
+        raise click.UsageError("FILE must be a local path; for a URL, use 'kvstore backup --to'")
+    path = Path(file)
+    with disk_errors(file):
+        if file == "-" or (path.exists() and (not path.is_file() or _is_own_output(path))):
+            raise click.UsageError(
+                "FILE must be a regular file, not standard output, a pipe or a device, because the "
+                "snapshot is read back and verified; save it to a file, and pass that file on"
+            )
+        # A missing directory is probably a mistake, or a volume that is not mounted.
+        path.parent.stat()
+    return path
+
+
+def _is_own_output(path: Path) -> bool:
+    """Return whether a path such as ``/dev/stdout`` leads to a redirected standard stream."""
+    return any(os.path.samestat(path.stat(), os.fstat(descriptor)) for descriptor in (1, 2))
+
+
+def _current_header(client: Client) -> ResponseHeader:
+    """Return a header with the revision that the snapshot must include."""
+    try:
+        return confirmed_header(client)
+    except KvError as error:
+        if not ErrorKind.NOT_SUPPORTED_FOR_LEARNER.matches(error):
+            raise
+    # A learner or a read replica cannot ask a quorum, but knows whether it follows a leader.
+    member = client.status()
+    if not member.leader:
+        raise ErrorKind.NO_LEADER.error()
+    if ErrorKind.NOT_CAUGHT_UP.message in member.errors:
+        raise ErrorKind.NOT_CAUGHT_UP.error()
+    return member.header or ResponseHeader()
 
 
 @snapshot.command(forms=("simple", "json", "table"))
@@ -175,10 +209,3 @@ class _DownloadProgress:
             file=sys.stderr,
             flush=True,
         )
-
-
-def _open_private(path: str, flags: int) -> int:
-    """Open a file that only this user can read, regardless of the umask or its existing mode."""
-    descriptor = os.open(path, flags, 0o600)
-    set_mode(descriptor, 0o600)
-    return descriptor

@@ -10,10 +10,11 @@ separately.
 """
 
 import hashlib
+import io
 import logging
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -22,8 +23,9 @@ from kvstore.errors import Code, KvError
 from kvstore.member.backup.destinations import BackupDestination
 from kvstore.member.backup.encryption import encrypt
 from kvstore.member.backup.file import summarize
-from kvstore.member.backup.streams import Fetch, pipe
-from wal.errors import CorruptError, disk_error
+from kvstore.member.backup.streams import Fetch, Read, pipe
+from wal.errors import CorruptError, ForeignError, disk_error
+from wal.etcd_files import HEAD_BYTES, is_etcd_database
 
 log = logging.getLogger("kvstore.backup")
 
@@ -39,11 +41,13 @@ class BackupSource(NamedTuple):
     Attributes:
         revision: A revision that a majority has confirmed. The backup must include it.
         fetch: Downloads a member's snapshot.
+        allows_etcd: Whether to accept etcd's snapshot, which only its SHA-256 verifies.
     """
 
     cluster_id: int
     revision: int
     fetch: Fetch
+    allows_etcd: bool = False
 
 
 class BackupInfo(NamedTuple):
@@ -87,22 +91,42 @@ def take(
     stem = name_prefix(source.cluster_id, now)
     _remove_unfinished(destination, source.cluster_id)
     part = stem + _PART_SUFFIX
-    try:
-        if recipients:
-            revision = _write_encrypted(destination, part, source.fetch, recipients)
-        else:
-            revision = _write(destination, part, source.fetch)
-        _check_revision(revision, source.revision)
+    with _verified(destination, part, source, recipients) as revision:
         name = f"{stem}-r{revision}.backup{'.age' if recipients else ''}"
         destination.rename(part, name)
-    except BaseException:
-        with suppress(OSError):
-            destination.remove(part)
-        raise
     backup = _parse_name(name)
     assert backup is not None, "the name matches its pattern"
     _remove_older(destination, backup, keep)
     return backup
+
+
+def save_as(
+    destination: BackupDestination, name: str, source: BackupSource, recipients: Sequence[Any]
+) -> None:
+    """Like ``take``, but create or replace the file ``name``, and delete no other backup."""
+    part = name + _PART_SUFFIX
+    with suppress(FileNotFoundError):
+        destination.remove(part)
+    with _verified(destination, part, source, recipients):
+        destination.rename(part, name)
+
+
+@contextmanager
+def _verified(
+    destination: BackupDestination, part: str, source: BackupSource, recipients: Sequence[Any]
+) -> Iterator[int]:
+    """Write and verify a temporary file, and provide its revision. A failure removes the file."""
+    try:
+        if recipients:
+            revision = _write_encrypted(destination, part, source, recipients)
+        else:
+            revision = _write(destination, part, source)
+        _check_revision(revision, source.revision)
+        yield revision
+    except BaseException:
+        with suppress(OSError):
+            destination.remove(part)
+        raise
 
 
 def name_prefix(cluster_id: int, now: datetime) -> str:
@@ -110,16 +134,21 @@ def name_prefix(cluster_id: int, now: datetime) -> str:
     return f"kvstore-{now.astimezone(UTC):{_TIME_FORMAT}}-{cluster_id:016x}"
 
 
-def _write(destination: BackupDestination, name: str, fetch: Fetch) -> int:
+def _write(destination: BackupDestination, name: str, source: BackupSource) -> int:
     """Write a backup, verify the stored file, and return its revision."""
-    destination.write(name, fetch)
-    with destination.open(name) as read:
-        # The download has verified and removed the SHA-256.
-        return summarize(read, destination.location(name), check_hash=False).revision
+    destination.write(name, source.fetch)
+    try:
+        with destination.open(name) as read:
+            # The download has verified and removed the SHA-256.
+            return summarize(read, destination.location(name), check_hash=False).revision
+    except ForeignError:
+        if not source.allows_etcd:
+            raise
+        return source.revision
 
 
 def _write_encrypted(
-    destination: BackupDestination, name: str, fetch: Fetch, recipients: Sequence[Any]
+    destination: BackupDestination, name: str, source: BackupSource, recipients: Sequence[Any]
 ) -> int:
     """Write an encrypted backup, and return its revision.
 
@@ -130,8 +159,8 @@ def _write_encrypted(
 
     def fetch_verified(write: Callable[[bytes], object]) -> None:
         nonlocal revision
-        verify = partial(summarize, path="the downloaded snapshot", check_hash=False)
-        revision = pipe(lambda also: fetch(_both(write, also)), verify).revision
+        verify = partial(_verify_download, source)
+        revision = pipe(lambda also: source.fetch(_both(write, also)), verify)
 
     destination.write(
         name, lambda write: encrypt(fetch_verified, recipients, _both(write, written.update))
@@ -143,6 +172,20 @@ def _write_encrypted(
     if stored.digest() != written.digest():
         raise CorruptError(location, 0, "the file differs from what was written", "try again")
     return revision
+
+
+def _verify_download(source: BackupSource, read: Read) -> int:
+    """Verify a snapshot in transit, and return its revision."""
+    head = io.BytesIO(read(HEAD_BYTES))
+    if source.allows_etcd and is_etcd_database(head.getvalue()):
+        while read(_READ_BYTES):
+            pass
+        return source.revision
+
+    def read_all(length: int) -> bytes:
+        return head.read(length) or read(length)
+
+    return summarize(read_all, "the downloaded snapshot", check_hash=False).revision
 
 
 def _both(

@@ -1,9 +1,11 @@
 """The maintenance commands: health, status, hashes, snapshots, compaction and leadership."""
 
 import json
+import os
 import stat
 
 import pytest
+from pyrage import x25519
 
 from kvstore.client import UnreachableError
 from kvstore.client.rpc.maintenance import SavedSnapshot
@@ -24,9 +26,11 @@ from kvstore.types import (
     MemberRemoveResponse,
     MemberUpdateResponse,
     MoveLeaderResponse,
+    RangeResponse,
     ResponseHeader,
     StatusResponse,
 )
+from tests.support.backups import SENT
 
 TWO = "--endpoints=a:1,b:2"
 UNREACHABLE = UnreachableError(Code.UNAVAILABLE, "no answer")
@@ -215,18 +219,26 @@ def given(*chunks, error=None):
     return save_snapshot
 
 
+@pytest.fixture
+def quorum(fake):
+    """Confirm the revision of ``SENT``."""
+    fake.responses["get"] = RangeResponse(ResponseHeader(revision=3))
+
+
+@pytest.mark.usefixtures("quorum")
 def test_a_snapshot_is_saved(fake, run, tmp_path, monkeypatch):
-    monkeypatch.setattr(fake, "save_snapshot", given(b"12", b"34"), raising=False)
+    monkeypatch.setattr(fake, "save_snapshot", given(SENT[:5], SENT[5:]), raising=False)
     file = tmp_path / "backup"
     code, out, err = run("snapshot", "save", str(file))
     assert (code, out) == (0, f"Snapshot saved at {file}\n".encode())
     assert err == "1.5 kB, SHA-256 abc\nServer version 3.7.0\n"
-    assert file.read_bytes() == b"1234"
+    assert file.read_bytes() == SENT
     assert list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.usefixtures("quorum")
 def test_only_its_owner_can_read_a_snapshot(fake, run, tmp_path, monkeypatch):
-    monkeypatch.setattr(fake, "save_snapshot", given(b"12", b"34"), raising=False)
+    monkeypatch.setattr(fake, "save_snapshot", given(SENT[:5], SENT[5:]), raising=False)
     file = tmp_path / "backup"
     left = tmp_path / "backup.part"
     left.write_bytes(b"of another try")
@@ -235,6 +247,7 @@ def test_only_its_owner_can_read_a_snapshot(fake, run, tmp_path, monkeypatch):
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
+@pytest.mark.usefixtures("quorum")
 def test_failed_snapshot_keeps_the_previous_file(fake, run, tmp_path, monkeypatch):
     broken = KvError(Code.DATA_LOSS, "damaged")
     monkeypatch.setattr(fake, "save_snapshot", given(b"12", error=broken), raising=False)
@@ -244,6 +257,58 @@ def test_failed_snapshot_keeps_the_previous_file(fake, run, tmp_path, monkeypatc
     assert (code, out, err) == (1, b"", "error: damaged\n")
     assert file.read_bytes() == b"before"
     assert list(tmp_path.iterdir()) == [file]
+
+
+@pytest.mark.parametrize(
+    ("read", "status"),
+    [
+        (RangeResponse(ResponseHeader(revision=99)), StatusResponse()),
+        (ErrorKind.TIMEOUT.error(), StatusResponse(leader=1)),
+        (ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error(), StatusResponse()),
+        (
+            ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error(),
+            StatusResponse(leader=1, errors=[ErrorKind.NOT_CAUGHT_UP.message]),
+        ),
+    ],
+    ids=["behind", "no quorum", "learner without a leader", "stale replica"],
+)
+def test_stale_snapshot_is_saved_only_on_request(fake, run, tmp_path, monkeypatch, read, status):
+    monkeypatch.setattr(fake, "save_snapshot", given(SENT), raising=False)
+    fake.responses |= {"get": read, "status": status}
+    code, _, err = run("snapshot", "save", str(tmp_path / "backup"))
+    assert code != 0
+    assert "--allow-stale" in err
+    assert list(tmp_path.iterdir()) == []
+    code, _, err = run("snapshot", "save", str(tmp_path / "backup"), "--allow-stale")
+    assert code == 0
+    assert "may lack acknowledged writes" in err
+
+
+def test_replica_that_follows_a_leader_serves_a_snapshot(fake, run, tmp_path, monkeypatch):
+    monkeypatch.setattr(fake, "save_snapshot", given(SENT), raising=False)
+    fake.responses["get"] = ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error()
+    fake.responses["status"] = StatusResponse(ResponseHeader(revision=3), leader=1)
+    assert run("snapshot", "save", str(tmp_path / "backup"))[0] == 0
+
+
+@pytest.mark.usefixtures("quorum")
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_snapshot_must_be_valid_or_from_etcd(fake, run, tmp_path, monkeypatch, is_encrypted):
+    key = [f"--encrypt-to={x25519.Identity.generate().to_public()}"] if is_encrypted else []
+    bbolt = bytes(16) + (0xED0CDAED).to_bytes(4, "little") + bytes(1 << 20)
+    for content, code in ((SENT[: len(SENT) // 4], 1), (bbolt, 0), (SENT, 0)):
+        monkeypatch.setattr(fake, "save_snapshot", given(content), raising=False)
+        assert run("snapshot", "save", str(tmp_path / "backup"), *key)[0] == code
+
+
+@pytest.mark.parametrize("file", ["-", "pipe", "output"])
+def test_snapshot_is_not_saved_to_a_stream(fake, run, tmp_path, monkeypatch, file):
+    monkeypatch.chdir(tmp_path)
+    os.mkfifo("pipe")
+    (tmp_path / "output").symlink_to("/dev/stdout")
+    code, _, err = run("snapshot", "save", file)
+    assert code == 2
+    assert "must be a regular file" in err
 
 
 def test_unwritable_snapshot_path_is_named(fake, run, tmp_path, monkeypatch):
