@@ -66,6 +66,7 @@ class CountedConnection(AsyncConnection):
 @dataclass
 class FixedSettings:
     settings: ConnectionSettings
+    error: str = ""
 
     def reload(self) -> None:
         """Do nothing, because there are no files."""

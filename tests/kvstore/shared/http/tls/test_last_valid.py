@@ -2,7 +2,6 @@
 
 import datetime
 import ssl
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -156,12 +155,12 @@ def test_certificate_is_tried_again_until_it_is_valid(
     monkeypatch.setattr(last_valid, "RETRY_SECONDS", 0.0)
     authority = Authority(tmp_path)
     tls = _serve(authority)
-    begins = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=2)
-    authority.pair_for("a.test", Purpose.SERVER_AUTH, begins)
+    authority.pair_for("a.test", Purpose.SERVER_AUTH, NOW + DAY / 2)
     context = tls.context()
     assert tls.count_rejected() == 1
     assert tls.context() is context
-    time.sleep(2)
+    # OpenSSL reads the real clock, so this stands in for the time that passes.
+    monkeypatch.setattr(last_valid, "certificate_problem", lambda *_, **__: "")
     assert served_name(tls.context(), "localhost") == "a.test"
     assert tls.count_rejected() == 0
 
