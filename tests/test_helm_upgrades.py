@@ -2,12 +2,17 @@
 
 import os
 import subprocess
+import sys
+import tempfile
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
 from kvstore.version import PREVIOUS_VERSION
+from tests.e2e import versions
+from tests.e2e.processes import read_url
 from tests.support import chart, chart_upgrades
 from tests.support.chart_upgrades import (
     BACKUPS,
@@ -33,6 +38,7 @@ FAKE_COMMAND: Final = """\
 echo "$@"
 [ "$3" != "$FAILS" ]
 """
+REAL_COMMAND: Final = f'#!/bin/sh\nexec {sys.executable} -m kvstore "$@"\n'
 QUORUM_CALLS: Final = [f"upgrade status kvstore-{number}" for number in range(3)]
 MEMBERS_CALL: Final = "upgrade status --before=members"
 BOTH_CALL: Final = f"{MEMBERS_CALL} --before=gateways"
@@ -190,13 +196,13 @@ def test_upgrade_check_is_omitted_where_it_cannot_pass(
 
 
 def run_upgrade_check(
-    release: FakeRelease, directory: Path, **variables: str
+    release: FakeRelease, directory: Path, script: str = FAKE_COMMAND, /, **variables: str
 ) -> subprocess.CompletedProcess[str]:
-    """Run the job's script with ``FAKE_COMMAND`` as kvstore."""
+    """Run the job's script, with ``script`` as kvstore."""
     (job,) = upgrade_checks(release)
     (container,) = job["spec"]["template"]["spec"]["containers"]
     program = directory / "kvstore"
-    program.write_text(FAKE_COMMAND)
+    program.write_text(script)
     program.chmod(0o755)
     env = {"PATH": f"{directory}:{os.defpath}", **chart.member_env(job), **variables}
     env = {name: value for name, value in env.items() if value is not None}
@@ -256,6 +262,31 @@ def test_affected_item_stops_the_upgrade(release: FakeRelease, tmp_path: Path) -
     # An image that only seems new has no such check.
     result = run_upgrade_check(release, tmp_path, VERSION=PREVIOUS_VERSION)
     assert (result.returncode, result.stdout.splitlines()) == (0, QUORUM_CALLS)
+
+
+@pytest.mark.timeout(300)
+def test_item_of_a_real_cluster_stops_the_upgrade_until_it_is_accepted(tmp_path: Path) -> None:
+    def check(settings: str) -> subprocess.CompletedProcess[str]:
+        release = FakeRelease(Path(tempfile.mkdtemp(dir=tmp_path)))
+        install_release(release, PREVIOUS_VERSION)
+        set_ready(release, 3)
+        release.upgrade(settings)
+        # These members have other names than the chart's, so the quorum check is skipped.
+        variables = {"KVSTORE_ENDPOINTS": ",".join(cluster.urls), "MEMBERS": ""}
+        return run_upgrade_check(release, tmp_path, REAL_COMMAND, **variables)
+
+    with closing(versions.Versions(tmp_path).cluster) as cluster:
+        cluster.start()
+        for prefix, text in (("base/", "db: {host: a}"), ("prod/", "db:\nport: 80")):
+            (file := tmp_path / "layer.yaml").write_text(text)
+            versions.run(cluster.members[0], "apply", "--yes", f"--prefix={prefix}", str(file))
+        read_url(f"{cluster.urls[0]}/v1/config?prefix=base/&prefix=prod/&format=json")
+        result = check(DEFAULTS)
+        assert result.returncode == 1
+        assert "bare-section:base/+prod/" in result.stdout
+        assert "--set 'upgrade.accept={ID,ID}'" in result.stderr
+        result = check("upgrade.accept={bare-section:base/+prod/}")
+        assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_accepted_items_reach_the_check(release: FakeRelease, tmp_path: Path) -> None:

@@ -67,6 +67,14 @@ ADD_SUDO_USER: Final = (
     "echo 'deploy ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/deploy"
 )
 PYTHON: Final = "$(dirname $(readlink /opt/kvstore/bin/kvstore))/python"
+READ_LAYERS: Final = """
+import urllib.request, kvstore
+from kvstore.client.lowlevel import run
+transport = kvstore.connect().transport
+member, headers = transport.endpoints[0], {"Authorization": run(transport.obtain_token())}
+url = f"{member.url}/v1/config?prefix=base/&prefix=own/&format=json"
+urllib.request.urlopen(urllib.request.Request(url, headers=headers), context=member.context)
+"""
 TRAFFIC: Final = """
 import os, threading, urllib.error, urllib.request, kvstore
 
@@ -674,7 +682,18 @@ class TestTakeover:
         machines = operator.machines
         release = install_by_hand(engine, operator, PREVIOUS_RELEASE, tmp_path)
         authority = operator.type("cat prod/ca.pem")
-        operator.play("-e kvstore_upgrade_accept=kind-of-an-earlier-upgrade")
+        operator.type("echo 'db: {host: a}' >base.yaml", r"printf 'db:\nport: 80\n' >own.yaml")
+        for layer in ("base", "own"):
+            operator.kvstore(f"apply --yes --prefix={layer}/ {layer}.yaml")
+        operator.type(f"KVSTORE_CONFIG=prod/admin.yaml {PYTHON} -c {shlex.quote(READ_LAYERS)}")
+        output = operator.fail_without_change()
+        assert "- bare-section:base/+own/" in output
+        assert "-e kvstore_upgrade_accept=ID,ID" in output
+        operator.play(
+            "-e kvstore_upgrade_accept=kind-of-an-earlier-upgrade,bare-section:base/+own/"
+        )
+        # The item must not stop the upgrade after the rollback.
+        operator.kvstore("del --prefix own/ --force")
         assert {operator.running_release(name) for name in MEMBERS} == {release}
         assert operator.kvstore("get kept").split() == ["kept", "value"]
         assert operator.type("cat prod/ca.pem") == authority
