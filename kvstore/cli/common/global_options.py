@@ -4,6 +4,7 @@ They match etcdctl's global flags. A flag takes precedence over its ``KVSTORE_â€
 takes precedence over its ``ETCDCTL_â€¦`` variable and then the ``--config`` file.
 """
 
+import contextlib
 import copy
 import functools
 import math
@@ -18,9 +19,11 @@ from click.core import ParameterSource
 from kvstore.cli.common import passwords, pflag
 from kvstore.client import Client, Tls, TlsError, UnreachableError
 from kvstore.client import config as client_config
-from kvstore.client.lowlevel import Bearer
-from kvstore.errors import ConfigError, KvError
+from kvstore.client.lowlevel import Bearer, run
+from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.errors import NoHealthReportError
+from kvstore.types import StatusRequest, calls
+from kvstore.util.quorum_advice import RESTORE_MAJORITY
 lazy from kvstore.util.durations import nanoseconds
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
@@ -30,6 +33,8 @@ DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 _HTTPS_REQUIRED: Final = "This port requires HTTPS"
 """The start of a TLS port's response to plain HTTP, which has no error code."""
 _SLOW_RESPONSE: Final = re.compile(r"no response from [^;]*timed out")
+_STATUS_SECONDS: Final = 1.0
+"""How long each member may take to report its status, after a request has timed out."""
 
 FORMS: Final = ("simple", "json", "fields", "protobuf", "table")
 RESPONSE_FORMS: Final = ("simple", "json", "fields", "protobuf")
@@ -419,6 +424,8 @@ def client_command[T](function: Callable[..., T]) -> Callable[..., T]:
             try:
                 return function(client, **options)
             except KvError as error:
+                if not error.hint and _is_timeout(error):
+                    error.hint = _leaderless_hint(client)
                 if isinstance(error, UnreachableError) or _HTTPS_REQUIRED in error.message:
                     hint = _timeout_hint(error.message) or _config_hint(error.message)
                     error.hint = error.hint or hint
@@ -435,6 +442,27 @@ def suggest_config(failure: str) -> None:
     """Print the hint for a forgotten configuration, after no endpoint could be used."""
     if hint := _config_hint(failure):
         print(f"hint: {hint}", file=sys.stderr)
+
+
+def _is_timeout(error: KvError) -> bool:
+    """Return whether a member received a request, and it or the client ran out of time."""
+    return ErrorKind.TIMEOUT.matches(error) or bool(_SLOW_RESPONSE.search(error.message))
+
+
+def _leaderless_hint(client: Client) -> str:
+    """Return a hint if members respond, but none of them has a leader.
+
+    The client often gives up before the member does, so it has to ask for the cause.
+    """
+    transport, leaderless = client.transport, []
+    seconds = min(_STATUS_SECONDS, transport.timeout_seconds)
+    for endpoint in transport.endpoints:
+        with contextlib.suppress(KvError):
+            status = transport.invoke(calls.STATUS, StatusRequest(), only=endpoint, seconds=seconds)
+            if ErrorKind.NO_LEADER.message not in run(status).errors:
+                return ""
+            leaderless.append(endpoint.url)
+    return f"no leader at {', '.join(leaderless)}: {RESTORE_MAJORITY}" if leaderless else ""
 
 
 def _timeout_hint(failure: str) -> str:

@@ -42,12 +42,14 @@ from kvstore.types import (
 )
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Learners
+from kvstore.util.quorum_advice import RESTORE_MAJORITY
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 from raft.types import Role
 
 log = logging.getLogger("kvstore.service")
 
 _TIMEOUT: Final = ErrorKind.TIMEOUT.error()
+_NO_LEADER_HINT: Final = f"this member has no leader: {RESTORE_MAJORITY}"
 _POLICY_CHANGED: Final = ErrorKind.POLICY_CHANGED.error()
 _CLOCK_ERROR_SECONDS: Final = 0.002
 """uvloop rounds its clock down to milliseconds; a caller's deadline must never expire early."""
@@ -180,20 +182,23 @@ class Backend:
         """Report a timeout as DeadlineExceeded only if the caller's own deadline has passed.
 
         While its context is live, etcd's Go client retries DeadlineExceeded even for writes
-        (clientv3, retry_interceptor.go), which would apply a proposed write twice.
+        (clientv3, retry_interceptor.go), which would apply a proposed write twice. If this member
+        has no leader, the hint of a timeout names that cause.
 
         Args:
             caller: The caller.
             deadline: The result of ``deadline`` for the step that failed.
             error: Why the step failed.
         """
+        if error != _TIMEOUT:
+            return error
         own = caller.timeout_seconds
         is_callers_deadline = own is not None and own <= self.view.timeout_seconds
-        if is_callers_deadline and self.loop.time() >= deadline and error == _TIMEOUT:
-            kind = ErrorKind.DEADLINE_EXCEEDED
-            is_unknown = isinstance(error, UnknownOutcomeError)
-            return kind.unknown_outcome() if is_unknown else kind.error()
-        return error
+        has_passed = is_callers_deadline and self.loop.time() >= deadline
+        kind = ErrorKind.DEADLINE_EXCEEDED if has_passed else ErrorKind.TIMEOUT
+        timeout = kind.unknown_outcome() if isinstance(error, UnknownOutcomeError) else kind.error()
+        timeout.hint = _NO_LEADER_HINT if self.driver.is_leaderless else error.hint
+        return timeout
 
     def reject_if_unavailable(
         self, caller: CallContext, reply: Reply[Any], *, learners_may: bool = False

@@ -6,6 +6,7 @@ from typing import Final
 
 from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError, plain_kind
 from kvstore.tools.common.terminal import print_escaped
+from kvstore.util.quorum_advice import RESTORE_MAJORITY
 from kvstore.util.space_advice import KEPT_HISTORY
 
 HINTS: Final[dict[ErrorKind | None, str]] = {
@@ -34,6 +35,7 @@ HINTS: Final[dict[ErrorKind | None, str]] = {
         f"--quota-backend-bytes, or delete keys and compact (which discards history). "
         f"{KEPT_HISTORY}"
     ),
+    ErrorKind.NO_LEADER: RESTORE_MAJORITY,
     ErrorKind.CORRUPT: "'kvstore endpoint hashkv --cluster' shows which member differs",
     ErrorKind.COMPACTED: "request a newer revision, or omit it to read the latest",
     ErrorKind.TOO_MANY_LEARNERS: "promote or remove a learner, or raise --max-learners",

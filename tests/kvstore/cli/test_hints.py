@@ -10,12 +10,13 @@ from kvstore.cli.common.global_options import DEFAULT_ENDPOINT
 from kvstore.cli.keys import watch
 from kvstore.client import Client, UnreachableError
 from kvstore.client.lowlevel import error_from_response
-from kvstore.errors import Code
+from kvstore.client.transport.sync import Transport
+from kvstore.errors import Code, ErrorKind
 from kvstore.health.models import EndpointStatus
 from kvstore.shared.http.tls.transport import PLAIN_HTTP
 from kvstore.tools.doctor import diagnose
 from kvstore.tools.doctor.probe import EndpointHealth
-from kvstore.types import Member, MemberListResponse
+from kvstore.types import Member, MemberListResponse, StatusResponse, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -161,3 +162,16 @@ def test_slow_response_names_the_timeout(run):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"--endpoints=http://127.0.0.1:{silent.getsockname()[1]}"
         assert "raise --command-timeout" in run(endpoint, "--command-timeout=0.5", "get", "a")[2]
+
+
+@pytest.mark.parametrize("has_leader", [False, True])
+def test_timeout_without_a_leader_names_that_cause(run, monkeypatch, has_leader):
+    async def invoke(_, row, request, **options):
+        if row is calls.STATUS:
+            return StatusResponse(errors=[] if has_leader else [ErrorKind.NO_LEADER.message])
+        raise UnreachableError(Code.UNAVAILABLE, "no response from http://n1:1: timed out")
+
+    monkeypatch.setattr(Transport, "invoke", invoke)
+    err = run("--endpoints=n1.invalid:1", "get", "a")[2]
+    assert ("no leader at http://n1.invalid:1: a majority" in err) is not has_leader
+    assert ("raise --command-timeout" in err) is has_leader

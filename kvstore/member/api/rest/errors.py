@@ -140,6 +140,8 @@ def error_fields(error: KvError) -> RestError:
             "The write may have been applied, or may still be. A retry is safe if both attempts "
             "have the same condition, such as one 'ETag' in 'If-Match'."
         )
+        if error.hint:
+            detail += f" Cause: {error.hint}"
     elif not detail and error.code is Code.UNAVAILABLE:
         detail = _RETRY
     elif not detail and status_of(error) == 412:

@@ -30,6 +30,18 @@ async def test_one_member_reports_the_health_of_all(cluster: Cluster) -> None:
     await down.start()
 
 
+@scenario()
+async def test_timeout_without_a_majority_names_that_cause(cluster: Cluster) -> None:
+    host = cluster[0]
+    for other in cluster.hosts[1:]:
+        other.crash()
+    await cluster.wait(lambda: host.node.driver.is_leaderless)
+    for caller in (CallContext(), CallContext(timeout_seconds=0.5)):
+        response = await RestClient(host, caller)("GET", "/v1/kv/a")
+        assert response.json["detail"].startswith("this member has no leader: a majority")
+    await cluster.start()
+
+
 @scenario(bcrypt_cost=4)
 async def test_open_to_any_user_and_to_anyone_without_a_leader(cluster: Cluster) -> None:
     host = cluster[0]
