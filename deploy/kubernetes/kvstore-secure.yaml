@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, e4d41b3adb0a63e9
+# Rendered by `make manifests` from deploy/helm, 498239d766863987
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -321,46 +321,43 @@ spec:
             - name: KVSTORE_LISTEN_CLIENT_URLS
               value: https://0.0.0.0:2379
             - name: KVSTORE_ADVERTISE_CLIENT_URLS
-              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+              value: https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379
             - name: KVSTORE_LISTEN_PEER_URLS
               value: https://0.0.0.0:2380
             - name: KVSTORE_INITIAL_ADVERTISE_PEER_URLS
-              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2380"
-            # For probes and Prometheus. This port has no TLS and exposes no keys or values.
+              value: https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2380
             - name: KVSTORE_LISTEN_METRICS_URLS
               value: http://0.0.0.0:2381
             - name: KVSTORE_INITIAL_CLUSTER
-              value: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
+              value: kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: new
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
-              value: "kvstore-k8s"
-            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+              value: kvstore-k8s
             - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
               value: /etc/kvstore/root/password
             - name: KVSTORE_REPLACE_DAMAGED_MEMBER
               value: "true"
             - name: KVSTORE_LOG_LEVEL
-              value: "info"
+              value: info
             - name: KVSTORE_CERT_FILE
-              value: "/etc/kvstore/client/tls.crt"
+              value: /etc/kvstore/client/tls.crt
             - name: KVSTORE_KEY_FILE
-              value: "/etc/kvstore/client/tls.key"
+              value: /etc/kvstore/client/tls.key
             - name: KVSTORE_PEER_CERT_FILE
-              value: "/etc/kvstore/peer/tls.crt"
+              value: /etc/kvstore/peer/tls.crt
             - name: KVSTORE_PEER_KEY_FILE
-              value: "/etc/kvstore/peer/tls.key"
+              value: /etc/kvstore/peer/tls.key
             - name: KVSTORE_PEER_TRUSTED_CA_FILE
-              value: "/etc/kvstore/peer/ca.crt"
-            # The issuer may also sign certificates for other workloads.
+              value: /etc/kvstore/peer/ca.crt
             - name: KVSTORE_PEER_CERT_ALLOWED_CN
-              value: "kvstore"
+              value: kvstore
             - name: KVSTORE_PEER_CLIENT_CERT_AUTH
               value: "true"
             - name: KVSTORE_ENDPOINTS
-              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+              value: https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379
             - name: KVSTORE_CACERT
-              value: "/etc/kvstore/client/ca.crt"
+              value: /etc/kvstore/client/ca.crt
           lifecycle:
             preStop:
               # Give Services time to stop routing to the pod. It remains a cluster member.

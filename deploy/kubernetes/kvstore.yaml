@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 754d90e12c763cd7
+# Rendered by `make manifests` from deploy/helm, 880e28f96e462639
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -321,29 +321,27 @@ spec:
             - name: KVSTORE_LISTEN_CLIENT_URLS
               value: http://0.0.0.0:2379
             - name: KVSTORE_ADVERTISE_CLIENT_URLS
-              value: "http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+              value: http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379
             - name: KVSTORE_LISTEN_PEER_URLS
               value: http://0.0.0.0:2380
             - name: KVSTORE_INITIAL_ADVERTISE_PEER_URLS
-              value: "http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2380"
-            # For probes and Prometheus. This port has no TLS and exposes no keys or values.
+              value: http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2380
             - name: KVSTORE_LISTEN_METRICS_URLS
               value: http://0.0.0.0:2381
             - name: KVSTORE_INITIAL_CLUSTER
-              value: "kvstore-0=http://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=http://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=http://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
+              value: kvstore-0=http://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=http://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=http://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380
             - name: KVSTORE_INITIAL_CLUSTER_STATE
               value: new
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
-              value: "kvstore-k8s"
-            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+              value: kvstore-k8s
             - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
               value: /etc/kvstore/root/password
             - name: KVSTORE_REPLACE_DAMAGED_MEMBER
               value: "true"
             - name: KVSTORE_LOG_LEVEL
-              value: "info"
+              value: info
             - name: KVSTORE_ENDPOINTS
-              value: "http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+              value: http://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379
           lifecycle:
             preStop:
               # Give Services time to stop routing to the pod. It remains a cluster member.
