@@ -36,7 +36,7 @@ from kvstore.tools.doctor.service_checks import check_service_health, check_serv
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
 from kvstore.types.prefixes import SERVICES_TEXT
-from kvstore.types.readers import ConfigReadersRequest
+from kvstore.types.readers import ConfigReader, ConfigReadersRequest
 from kvstore.util.durations import format_duration
 from kvstore.version import KVSTORE_VERSION
 
@@ -151,13 +151,16 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "", ca_file: str
     status = _rollout_status(client, urls, skipped) if urls else None
     findings += _service_findings(client, urls, skipped) if urls else []
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
-    findings += _reader_findings(client, urls, health.unix_seconds, skipped) if urls else []
+    readers = _readers(client, urls, skipped) if urls else []
+    findings += check_readers(readers, health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     if status is not None:
         with client.clone(urls) as connected:
             warnings += tuple(check_markers(Store(connected.transport), skipped))
             warnings += tuple(check_documents(connected, skipped))
+            with _skipping("the readers' definitions", skipped):
+                warnings += tuple(check_definitions(Store(connected.transport), readers))
     expiries = describe_expiries(health, view)
     return Diagnosis(
         tuple(findings), warnings, health.members, endpoints, status is not None, skipped, expiries
@@ -222,17 +225,12 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
     return findings
 
 
-def _reader_findings(
-    client: Client, urls: list[str], unix_seconds: float, skipped: list[str]
-) -> list[Problem]:
-    """Check the readers of all documents, if possible."""
-    findings: list[Problem] = []
+def _readers(client: Client, urls: list[str], skipped: list[str]) -> list[ConfigReader]:
+    """List the readers of all documents, if possible."""
+    readers: list[ConfigReader] = []
     with client.clone(urls) as connected, _skipping("readers", skipped):
         readers = connected.call(calls.CONFIG_READERS, ConfigReadersRequest()).readers
-        findings += check_readers(readers, unix_seconds)
-        with _skipping("the readers' definitions", skipped):
-            findings += check_definitions(Store(connected.transport), readers)
-    return findings
+    return readers
 
 
 def _rollout_status(

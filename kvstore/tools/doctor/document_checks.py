@@ -76,9 +76,8 @@ def check_definitions(store: Store, readers: Sequence[ConfigReader]) -> Iterator
     if not (undefined := find_undefined(store, readers)):
         return
     documents = [" + ".join(map(escape_bytes, each.layers)) for each in undefined]
-    yield Problem(
+    yield warning(
         id="readers-undefined",
-        severity="info",
         title=f"Writes are not checked for the readers of {counted(len(undefined), 'document')}",
         advice=f"No service definition covers {some_of(documents)}. Define each one that a service "
         "reads. To hide a reader that is gone, run 'kvstore readers PREFIX --forget ADDRESS'.",
