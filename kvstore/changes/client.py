@@ -10,9 +10,10 @@ from kvstore.changes.errors import is_too_large
 from kvstore.client.lowlevel import has_message, is_emergency, is_unknown_call, run
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import calls
-from kvstore.types.prefixes import prefix_end
+from kvstore.types.prefixes import GATEWAYS, prefix_end
 from kvstore.util.quoting import escape_bytes, escape_text
 lazy from kvstore.changes import engine, writer
+lazy from kvstore.changes.consequences.reader import Reader
 lazy from kvstore.changes.permissions import forbidden_keys
 lazy from kvstore.changes.policies import Policies
 lazy from kvstore.changes.rollouts import PrefixActivity
@@ -180,6 +181,10 @@ class ClientHost:
 
     async def hidden_issuers(self) -> None:
         """Return None: only a member can read them."""
+
+    async def releases(self) -> tuple[bool, dict[bytes, bytes]]:
+        """Read the gateways' status keys. Only a member knows the releases of its peers."""
+        return False, await Reader(self.send).under(GATEWAYS)
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Send the batch with a condition that fails."""

@@ -25,6 +25,8 @@ EARLIER_STATE: Final = frozendict(
         NoticeKind.UNMASKS_SECRET: Exemption.WARN,
         # It must be restorable as it was, even if its documents could not be written today.
         NoticeKind.INVALID_DOCUMENT: Exemption.FORCE,
+        # These callers had, or lacked, the same access before.
+        NoticeKind.CHANGED_ACCESS: Exemption.WARN,
     }
 )
 """For a revert, a restore or an undo."""

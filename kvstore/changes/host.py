@@ -40,6 +40,9 @@ class Host(Protocol):
     async def hidden_issuers(self) -> Mapping[bytes, bytes] | None:
         """Return the issuers that the caller may not read, if its routes depend on them."""
 
+    async def releases(self) -> tuple[bool, Mapping[bytes, bytes]]:
+        """Return whether a member may run the previous release, and the gateways' status keys."""
+
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the server's error if a batch is too large for one transaction."""
 

@@ -229,7 +229,7 @@ def explain_dry_run(
     """
     hidden = HiddenServices(head, readable, is_public=is_public)
     table = hidden.with_placeholders(table)
-    decision = table.decide(head, 0.0, is_public=is_public)
+    decision = table.decide(head, 0.0, is_public=is_public, address=None)
     policy = table.access_policy(decision)
     consumer: AuthResult = named
     if consumer is None and policy is not None:
@@ -303,6 +303,10 @@ def _described(route: GatewayRoute) -> dict[str, Any]:
     }
     if route.is_by_name:
         fields["by_name"] = True
+    if route.addresses:
+        fields["addresses"] = list(route.addresses.networks)
+    if route.respond:
+        fields["responds"] = route.respond.status
     if route.admits_anyone:
         fields["anyone"] = True
     if rules is not None:

@@ -19,7 +19,7 @@ class GatewayError(msgspec.Struct, frozen=True, gc=False):
         detail: How to fix it.
         lines: Additional header lines, each ending in CRLF.
         service: The requested service, if it is known.
-        foreign: The head and body of an auth service's response, which replace the gateway's own.
+        foreign: The head and body from an auth service or a route's ``respond``, to send as is.
         request_id: The ID under which the log has the cause, if the client does not get it.
     """
 

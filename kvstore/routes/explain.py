@@ -25,7 +25,7 @@ from kvstore.routes.table.cors import preflight_of
 from kvstore.routes.table.matchers import host_of, shown
 from kvstore.routes.table.policy import Decision, Rules
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
-from kvstore.routes.table.table import RoutingTable, inherited_by
+from kvstore.routes.table.table import RouteResponse, RoutingTable, inherited_by
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.types.prefixes import SERVICES, SERVICES_TEXT
 
@@ -140,7 +140,8 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
         callers: The consumers and groups that the route allows, or empty if it names none.
         instances: The instances of the relevant services.
         sent: The forwarded request, or None.
-        warnings: A 503 behind a denial, the route's conflicts, and a version that yields its share.
+        warnings: The response behind a denial, the route's conflicts, the networks that it assumes
+            the client to be in, and a version that yields its share.
         auth_service: The check, if the request needs one.
         inherited: The rules of other routes, if any cover the request.
         hidden: The services involved that the user may not read, if any. The rest assumes that they
@@ -180,22 +181,24 @@ def explain(
     is_public: bool = False,
 ) -> Explanation:
     """Explain how a request would be handled, given why each ``unhealthy`` key is avoided."""
-    decision = table.decide(head, draw, is_public=is_public)
+    decision = table.decide(head, draw, is_public=is_public, address=None)
     routes = _routes(table, head, decision, is_public=is_public)
     if isinstance(decision, GatewayError) and decision.route in table.invalid:
         blocked = f"the invalid route {decision.route} may take precedence"
         routes = tuple(Reason(route.name, route.why_not or blocked) for route in routes)
     matched = routes[0].name if routes and not routes[0].why_not else ""
     rules = table.routes.by_name[matched].policy.rules if matched else None
-    shares = _shares(table, matched)
+    shares = _shares(table, route_targets(table, matched, head, is_public=is_public))
     service, rejection, sent = "", None, None
     asked, consumer = _delegation(table, decision, consumer)
     denial = _check_error(table, asked) or table.denial(decision, consumer, is_public=is_public)
     warnings = [each.message for each in route_conflicts(table, {matched, decision.route})]
+    warnings += _address_notes(table, decision)
     if isinstance(decision, GatewayError):
         rejection = denial or decision
         if denial:
-            warnings.insert(0, f"allowed clients get 503: {decision.title}. {decision.detail}")
+            note = f"allowed clients get {decision.status}: {decision.title}. {decision.detail}"
+            warnings.insert(0, note)
         services = dict.fromkeys(share.service for share in shares) or _called(table, head)
         instances = [*_instances(table, name, None, {}, shares) for name in services]
     else:
@@ -227,6 +230,27 @@ def explain(
         tuple(InheritedRule(it, _allowed(table.allow_of(it))) for it in inherited_by(decision))
         or msgspec.UNSET,
     )
+
+
+def route_targets(
+    table: RoutingTable, name: str, head: RequestHead, *, is_public: bool
+) -> tuple[RouteTarget, ...]:
+    """Return the targets that a request's route chooses from. It may keep another route's."""
+    route = table.routes.by_name.get(name)
+    if route is None or route.respond:
+        return ()
+    parts = parts_of(split_target(head.target)[0])
+    return table.narrowed(route, host_of(head), parts, head, is_public=is_public).targets
+
+
+def _address_notes(table: RoutingTable, decision: Decision | GatewayError) -> Iterator[str]:
+    for name in decision.limited_by if isinstance(decision, (Decision, RouteResponse)) else ():
+        addresses = table.routes.by_name[name].addresses
+        assert addresses is not None, "only addresses limit a request"
+        yield (
+            f"this assumes a client in {' or '.join(addresses.networks)}; the addresses of route "
+            f"{name} deny all others with 403"
+        )
 
 
 def _delegation(
@@ -372,8 +396,7 @@ def _precedence(first: tuple[tuple[object, ...], str], rank: tuple[object, ...])
     return f"{first[1]} takes precedence: {reason}"
 
 
-def _shares(table: RoutingTable, route: str) -> tuple[Share, ...]:
-    targets = table.routes.by_name[route].targets if route else ()
+def _shares(table: RoutingTable, targets: tuple[RouteTarget, ...]) -> tuple[Share, ...]:
     weights = [
         target.weight if table.services.instances(target.service, target.version) else 0
         for target in targets

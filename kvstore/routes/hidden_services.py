@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.routes.explain import Explanation, PlannedCheck
+from kvstore.routes.explain import Explanation, PlannedCheck, route_targets
 from kvstore.routes.path_normalization import PathError, parts_of, split_target
 from kvstore.routes.services.instances import read_instance
 from kvstore.routes.table.matchers import host_of
@@ -41,10 +41,10 @@ class HiddenServices:
         name = host.removesuffix(f".{table.services.suffix}")
         if called := table.called(self._host, ())[0] or (name if name != host else ""):
             table = self._add(table, [RouteTarget(called)])
-        decision = table.decide(self._head, 0.0, is_public=self._is_public)
-        route = table.routes.by_name.get(decision.route)
+        decision = table.decide(self._head, 0.0, is_public=self._is_public, address=None)
+        targets = route_targets(table, decision.route, self._head, is_public=self._is_public)
         asked = [RouteTarget(each.service) for each in table.to_ask(decision)]
-        return self._add(table, [*(route.targets if route else ()), *asked])
+        return self._add(table, [*targets, *asked])
 
     def correct(self, explanation: Explanation) -> Explanation:
         """Name the hidden services in an explanation, and remove their placeholders."""

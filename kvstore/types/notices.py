@@ -39,6 +39,8 @@ class NoticeKind:
     KEPT_SECRET: Final = "kept_secret"  # noqa: S105 # a name
     UNINTENDED_ACCESS: Final = "unintended_access"
     """A gateway would admit or deny callers that the change does not name. It must be forced."""
+    CHANGED_ACCESS: Final = "changed_access"
+    """The same, in an undo that admits no anonymous callers. It need not be forced."""
     LAST_INSTANCE: Final = "last_instance"
     LOCK: Final = "lock"
     LOST_RULE: Final = "lost_rule"

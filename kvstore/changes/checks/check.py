@@ -46,7 +46,7 @@ class Change:
     reader: Reader = field(init=False)
 
     def __post_init__(self) -> None:
-        self.reader = Reader(self.host.send, self.host.hidden_issuers)
+        self.reader = Reader(self.host.send, self.host.hidden_issuers, self.host.releases)
 
     @property
     def planned(self) -> Draft:

@@ -22,7 +22,8 @@ async def _objections(change: Change) -> AsyncIterator[t.Notice]:
             return
         # An invalid document that may be forced still closes its routes.
         may_force = change.exemptions.get(each.kind) is Exemption.FORCE
-        yield replace(each, kind=NoticeKind.UNINTENDED_ACCESS) if may_force else each
+        is_unstated = each.kind == NoticeKind.CHANGED_ACCESS and each.kind not in change.exemptions
+        yield replace(each, kind=NoticeKind.UNINTENDED_ACCESS) if may_force or is_unstated else each
 
 
 CHECK: Final = Check(_objections, question="whether this exposes a service", prefixes=(GATEWAY,))

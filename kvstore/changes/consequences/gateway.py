@@ -193,7 +193,9 @@ async def _instance_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterat
     registrations = changes if changes.touches(SERVICES) else KeyChanges()
     known: dict[frozenset[str], KnownServices] = {}
     async for old, route in written_routes(reader, changes):
-        has_new_targets = old is None or old.targets != route.targets
+        if route.respond:
+            continue
+        has_new_targets = old is None or old.targets != route.targets or bool(old.respond)
         has_new_timeouts = _needs_total(route) and (has_new_targets or not _needs_total(old))
         if not (has_new_targets or has_new_timeouts):
             continue

@@ -2,6 +2,7 @@
 
 A notice of the kind ``INVALID_DOCUMENT`` is about a document that must be corrected. One of the
 kind ``UNINTENDED_ACCESS`` is about an effect that the change does not state, which can be forced.
+``CHANGED_ACCESS`` is such an effect that admits no anonymous callers, so an undo may have it.
 """
 
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -21,6 +22,7 @@ from kvstore.changes.consequences.gateway_documents import (
     stored_documents,
     written_routes,
 )
+from kvstore.changes.consequences.previous_release import closed_routes_before, unreadable_routes
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import ErrorKind, KvError
 from kvstore.routes.callers.consumer import ConsumerDocument, read_consumer
@@ -28,8 +30,9 @@ from kvstore.routes.callers.headers import is_claim_header
 from kvstore.routes.callers.issuers import read_issuer
 from kvstore.routes.parsing.document_types import validation_error
 from kvstore.routes.parsing.route_parser import lacks_conditions, read_route
-from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
+from kvstore.routes.reach.closings import closed_routes
 from kvstore.routes.reach.conflicts import ambiguous_routes
+from kvstore.routes.reach.cutoffs import find_cutoffs
 from kvstore.routes.reach.openings import find_openings
 from kvstore.routes.sections import lenient_text
 from kvstore.routes.table.matchers import is_identity_header
@@ -46,6 +49,7 @@ from kvstore.util.quoting import escape_text, noun_with_names
 
 _INVALID: Final = t.NoticeKind.INVALID_DOCUMENT
 _UNINTENDED: Final = t.NoticeKind.UNINTENDED_ACCESS
+_CHANGED: Final = t.NoticeKind.CHANGED_ACCESS
 
 
 async def document_objections(reader: Reader, changes: KeyChanges) -> AsyncIterator[t.Notice]:
@@ -56,10 +60,11 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> AsyncItera
     """
     for kind, question, check, needs in (
         (_INVALID, "whether the documents are valid", _invalid_documents, ""),
-        (_INVALID, "whether the routes need an auth service", _missing_logins, ""),
+        (_INVALID, "whether all gateways can serve the routes", unreadable_routes, ""),
         (_UNINTENDED, "whether this exposes a service", _unintended_access, ROUTES_TEXT),
-        (_UNINTENDED, "whether a route needs two auth services", _several_auth_services, ""),
-        (_UNINTENDED, "whether the routes read forgeable headers", _unverified_headers, ""),
+        (_UNINTENDED, "whether all gateways keep routes open", closed_routes_before, ""),
+        (_CHANGED, "whether a route needs two auth services", _several_auth_services, ""),
+        (_CHANGED, "whether the routes read forgeable headers", _unverified_headers, ""),
         (_UNINTENDED, "whether two documents have one issuer", _duplicate_issuers, ISSUERS_TEXT),
         (
             _UNINTENDED,
@@ -69,8 +74,9 @@ async def document_objections(reader: Reader, changes: KeyChanges) -> AsyncItera
         ),
     ):
         try:
-            async for text in check(reader, changes):
-                yield t.Notice.warning(kind, escape_text(text))
+            async for each in check(reader, changes):
+                notice = t.Notice.warning(kind, each) if isinstance(each, str) else each
+                yield t.Notice.warning(notice.kind, escape_text(notice.text))
         except KvError as error:
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
@@ -125,12 +131,6 @@ async def _was_bare(reader: Reader, key: bytes) -> bool:
     return lacks_conditions(document_name(key, ROUTES_TEXT), stored)
 
 
-async def _missing_logins(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    if changes.written(ROUTES):
-        for problem in routes_without_login(await route_change(reader, changes)):
-            yield problem
-
-
 async def _unverified_headers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     """Yield the routes that start to read a header whose verified value only instances get."""
     async for old, route in written_routes(reader, changes):
@@ -179,7 +179,7 @@ def _iss(document: object) -> str:
     return document.issuer if isinstance(document, Issuer) else ""
 
 
-async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:
     try:
         if not await changes.under(reader, ROUTES):
             return
@@ -195,11 +195,13 @@ async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterat
     openings, is_complete = find_openings(change, named)
     for opening in openings:
         if any([await is_registered(reader, it) for it in sorted(opening.access.services)]):
-            yield opening.describe(change)
-    if not is_complete:
+            kind = _UNINTENDED if opening.access.is_anonymous else _CHANGED
+            yield t.Notice.warning(kind, opening.describe(change))
+    cutoffs, has_all_cutoffs = find_cutoffs(change)
+    if not (is_complete and has_all_cutoffs):
         yield "too many routes overlap to check who gets access; change fewer at a time"
-    for problem in (*closed_routes(change), *closed_exceptions(change)):
-        yield problem
+    for problem in (*closed_routes(change), *cutoffs):
+        yield t.Notice.warning(_CHANGED, problem)
     # If the caller may not read all routes, this reports that the check was partial.
     await routing_table(reader)
 

@@ -30,15 +30,18 @@ class Reader:
 
     Attributes:
         hidden_issuers: ``Host.hidden_issuers``, if the checks run in the engine.
+        releases: Likewise, ``Host.releases``.
     """
 
     def __init__(
         self,
         send: Send,
         hidden_issuers: Callable[[], Awaitable[Mapping[bytes, bytes] | None]] | None = None,
+        releases: Callable[[], Awaitable[tuple[bool, Mapping[bytes, bytes]]]] | None = None,
     ) -> None:
         self.send = send
         self.hidden_issuers = hidden_issuers
+        self.releases = releases
         self._responses: dict[str, Any] = {}
         self._results: dict[object, Any] = {}
 

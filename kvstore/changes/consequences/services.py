@@ -97,7 +97,8 @@ async def _stranded_routes(
 ) -> AsyncIterator[str]:
     for route in (await routing_table(reader)).routes.by_name.values():
         versions = {target.version for target in route.targets}
-        if route.services == {service} and versions & lost and not versions & {"", *kept}:
+        is_stranded = versions & lost and not versions & {"", *kept} and not route.respond
+        if route.services == {service} and is_stranded:
             yield escape_text(
                 f"route {route.name} loses the last available instance of service {service} "
                 f"version {', '.join(sorted(versions & lost, key=version_order))}: "

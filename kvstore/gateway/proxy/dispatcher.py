@@ -51,6 +51,8 @@ WITHHELD_LINES_PER_SECOND: Final = 5.0
 _SERVER_ERRORS: Final = 500
 _NO_CONTENT: Final = 204
 _UNAUTHENTICATED: Final = 401
+_WITHOUT_BODY: Final = (b"HTTP/1.1 204 ", b"HTTP/1.1 304 ")
+"""These responses have no ``Content-Length`` either (RFC 9110 §8.6)."""
 _PROBLEM: Final = b"Content-Type: application/problem+json\r\n"
 
 
@@ -314,6 +316,10 @@ class Dispatcher:
 
 def _respond(exchange: Exchange, request: Request, head: bytes, body: bytes) -> int:
     """Send a complete response and return the length of its body."""
+    if head.startswith(_WITHOUT_BODY):
+        exchange.begin_response(head, NO_BODY)
+        exchange.end_response()
+        return 0
     if request.head.method == b"HEAD":
         exchange.begin_response(head + b"Content-Length: %d\r\n" % len(body), NO_BODY)
         exchange.end_response()

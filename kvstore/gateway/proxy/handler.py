@@ -49,7 +49,7 @@ _NOT_LOADED: Final = GatewayError(
 SIMILAR_HEADS_MAX: Final = 2048
 SIMILAR_LINES_BYTES_MAX: Final = 4096
 
-type _Similarity = tuple[object, str, str, bytes, bytes, tuple[str, ...]]
+type _Similarity = tuple[object, str, str, bytes, bytes, tuple[str, ...], bool]
 
 
 class _CachedHead(msgspec.Struct, frozen=True, gc=False):
@@ -337,10 +337,20 @@ class Proxy:
             relay.consumer = consumer.name
         if rules and (denial := self._table.denial(decision, consumer, is_public=is_public)):
             relay.reject(denial)
-        elif isinstance(decision, GatewayError):
-            relay.reject(decision)
-        else:
+        elif isinstance(decision, Decision):
             self._forward(relay, decision, consumer, is_public, admission, is_buffered=is_buffered)
+        elif not (
+            decision.foreign and not is_buffered and self._is_over(relay, routed.policy, admission)
+        ):
+            relay.reject(decision)
+
+    def _is_over(self, relay: Relay, policy: Policy, admission: Admission | None) -> bool:
+        """Apply a route's rate limit to an admitted request, unless that preceded its check."""
+        limit = policy.rate_limit
+        if limit is None or (admission and limit.by == "address"):
+            return False
+        is_named = admission is None or admission.has_subject
+        return self._is_limited(relay, limit, relay.consumer if is_named else "")
 
     def _forward(
         self,
@@ -358,10 +368,8 @@ class Proxy:
             return
         relay.admission = admission
         limit = decision.policy.rate_limit
-        if limit is not None and not (is_buffered or (admission and limit.by == "address")):
-            is_named = admission is None or admission.has_subject
-            if self._is_limited(relay, limit, relay.consumer if is_named else ""):
-                return
+        if limit and not is_buffered and self._is_over(relay, decision.policy, admission):
+            return
         if admission is not None and not admission.service.headers <= decision.policy.passed:
             # The documents changed after the check began, but its headers are still passed.
             passed = decision.policy.passed | admission.service.headers
@@ -389,7 +397,7 @@ class Proxy:
             host = host_of(relay.request.head)
             if host == decision.service.lower().encode():
                 self.on_short_host(host)
-        number = 0 if self._table.has_drawn(decision) else self._table_number
+        number = self._table_number if decision.is_reusable else 0
         # An admission belongs to the request, a certificate and a tolerated host name to the
         # connection, and a password must pass the registry's gate.
         is_cacheable = (
@@ -486,6 +494,7 @@ def _similarity(request: Request, decision: Decision) -> _Similarity:
         decision.prefix,
         decision.base,
         decision.inherited,
+        decision.is_reusable,
     )
 
 

@@ -79,7 +79,8 @@ class Rechecks:
     async def _verdict(self, relay: Relay) -> GatewayError | _Verdict | None:
         """Return why a request must end, or None if it may continue."""
         table, head = self._dispatcher.table, relay.request.head
-        decision = table.decide(head, 0.0, is_public=relay.is_public)
+        address = (relay.origin or relay.client.peer).address
+        decision = table.decide(head, 0.0, is_public=relay.is_public, address=address)
         # Only the error for a lack of instances has this status and a service.
         if isinstance(decision, GatewayError) and not (
             decision.status == _UNAVAILABLE and decision.service

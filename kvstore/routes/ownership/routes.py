@@ -6,7 +6,7 @@ from typing import Final
 
 from kvstore.routes.ownership.writer import INTERNAL, Writer
 from kvstore.routes.table.access import Scope
-from kvstore.routes.table.matchers import PathPattern
+from kvstore.routes.table.matchers import Conditions, PathPattern
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute
 from kvstore.types.prefixes import ROUTES_TEXT
 from kvstore.types.teams import team_of
@@ -56,7 +56,7 @@ class RouteOwnership:
         stored = self._routes.get(name)
         old = stored if isinstance(stored, GatewayRoute) else None
         if old and (others := unregistrable_targets(writer, old)):
-            if old.policy.rules:
+            if old.rules:
                 return (
                     f"it protects service {others[0]}, which this user may not register; ask root "
                     "to change it"
@@ -77,7 +77,7 @@ class RouteOwnership:
         kept = _kept_hosts(old, new)
         for host in new.conditions.hosts or (b"",):
             if host not in kept and (
-                problem := self._host_problem(writer, name, host)
+                problem := self._host_problem(writer, name, host, new.conditions)
                 or self._path_problem(writer, name, host, new.conditions.path)
             ):
                 return problem
@@ -87,7 +87,7 @@ class RouteOwnership:
         """Return why a user may not register or route to a service, or an empty string."""
         return "" if service.lower() in self._services else writer.new_service_problem(service)
 
-    def _host_problem(self, writer: Writer, route: str, host: bytes) -> str:
+    def _host_problem(self, writer: Writer, route: str, host: bytes, new: Conditions) -> str:
         text = host.decode()
         if not host or host.startswith(b"*"):
             return (
@@ -99,10 +99,21 @@ class RouteOwnership:
                 f"host {text} is reserved for calls to services that this user may not register; "
                 f"{_ASK_ROOT}"
             )
+        own: list[Conditions] = []
+        others: list[tuple[bytes, GatewayRoute | InvalidRoute]] = []
         for pattern in _patterns(host):
             for other in self._by_host.get(pattern, ()):
-                if other != route and not self._is_own(writer, route, other):
-                    return f"another team's route uses host {pattern.decode()}; {_ASK_ROOT}"
+                stored = self._routes[other]
+                if not self._is_own(writer, route, other):
+                    others += [(pattern, stored)] if other != route else []
+                elif isinstance(stored, GatewayRoute) and _contains(stored.conditions, new):
+                    own.append(stored.conditions)
+        for pattern, stored in others:
+            if not any(_takes_nothing(host, new, outer, stored) for outer in own):
+                return (
+                    f"another team's route uses host {pattern.decode()}; stay inside the paths of "
+                    f"your own routes there, {_ASK_ROOT}"
+                )
         return ""
 
     def _path_problem(self, writer: Writer, route: str, host: bytes, path: PathPattern) -> str:
@@ -161,6 +172,25 @@ def _kept_hosts(old: GatewayRoute | None, new: GatewayRoute) -> tuple[bytes, ...
         for each in (old.conditions, new.conditions)
     )
     return (old.conditions.hosts or (b"",)) if before == after else ()
+
+
+def _contains(outer: Conditions, inner: Conditions) -> bool:
+    """Return whether a route matches all requests of another, on a host that both have."""
+    first, second = (Scope.of_path(each.path, each.methods) for each in (outer, inner))
+    return first.contains(second) and set(outer.headers) <= set(inner.headers)
+
+
+def _takes_nothing(
+    host: bytes, new: Conditions, outer: Conditions, other: GatewayRoute | InvalidRoute
+) -> bool:
+    """Return whether a new route inside its team's ``outer`` one leaves another its requests."""
+    if isinstance(other, InvalidRoute):
+        return not any(_overlap(new.path, each.path) for each in other.scopes)
+    new_rank, outer_rank, other_rank = (
+        (each.host_rank(host), each.path.rank()) for each in (new, outer, other.conditions)
+    )
+    has_lost = outer_rank < other_rank
+    return has_lost or other_rank < new_rank or not _overlap(new.path, other.conditions.path)
 
 
 def _overlap(first: PathPattern, second: PathPattern) -> bool:

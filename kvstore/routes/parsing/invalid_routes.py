@@ -53,7 +53,7 @@ _PATH_START: Final = re.compile(r"[\w-]*(/|$)")
 """Anything else before the first slash, such as a host or ``^``, is not part of the path."""
 _SCHEME: Final = re.compile(r"^\w+://")
 _CONDITIONS: Final = ("host", "path")
-_ACCESS_WORDS: Final = frozenset({"allow", "consumers", "groups"})
+_ACCESS_WORDS: Final = frozenset({"allow", "consumers", "groups", "addresses"})
 
 
 class _Value(NamedTuple):
@@ -122,7 +122,8 @@ def scan_route(data: bytes) -> InvalidRoute:
         is_host_known=bool(hosts) or is_catch_all,
         is_path_known=is_path_known,
         protected=() if fields.isdisjoint(_ACCESS_WORDS) else tuple(protected),
-        is_protected_known=is_forwarded and is_path_known,
+        # Another route's allow would not replace addresses.
+        is_protected_known=is_forwarded and is_path_known and "addresses" not in fields,
     )
 
 

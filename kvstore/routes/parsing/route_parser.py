@@ -12,6 +12,7 @@
 import json
 import re
 from collections.abc import Callable, Mapping
+from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Final
 
 from kvstore.errors import ConfigError
@@ -22,10 +23,12 @@ from kvstore.routes.parsing.condition_parser import (
     read_fields,
     read_methods,
 )
+from kvstore.routes.parsing.respond_parser import read_respond
 from kvstore.routes.parsing.response_parser import read_response_policy
 from kvstore.routes.path_normalization import ENCODED_SLASH
 from kvstore.routes.sections import Section, reading
 from kvstore.routes.services.instances import WEIGHT_MAX
+from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.matchers import Fields, PathPattern, read_path
 from kvstore.routes.table.policy import (
     EVERY_CONSUMER,
@@ -73,11 +76,16 @@ _NOT_SET_BY_ROUTES: Final = frozenset(
 FIELDS: Final = (
     *("host", "path", "methods", "headers", "service", "targets", "sticky", "rewrite"),
     *("encoded_slashes", "timeouts", "retry", "rate_limit", "body_limit", "allow"),
-    *("cors", "response_headers", "buffer", "by_name", "map_urls"),
+    *("cors", "response_headers", "buffer", "by_name", "map_urls", "respond"),
 )
 """The top-level fields of a route."""
 
+_FORWARDING_FIELDS: Final = (
+    *("by_name", "sticky", "rewrite", "timeouts", "retry", "body_limit", "buffer", "map_urls"),
+)
+
 _SECTION_EXAMPLES: Final = {
+    "respond": "{status: 503, body: Back soon}",
     "timeouts": "{connect: 2s, response: 30s}",
     "retry": "{times: 2}",
     "rate_limit": "{requests: 10, per: 1s}",
@@ -106,6 +114,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
     keeps_slashes = _keeps_slashes(document, conditions.path, rewrite)
     lines, template = _header_lines(headers, conditions.path)
     admits_anyone = document.plain("allow") == (ANYONE,)
+    rules, addresses = (None, None) if admits_anyone else _allow(document)
     policy = Policy(
         host,
         lines,
@@ -114,7 +123,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
         _nested(document, "retry", _retry) or RetryPolicy(),
         _size(document, "body_limit"),
         _nested(document, "rate_limit", _rate_limit),
-        None if admits_anyone else _rules(document),
+        rules,
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
         document.boolean("buffer"),
         maps_urls=document.boolean("map_urls") is not False,
@@ -122,6 +131,10 @@ def _route(name: str, document: Section) -> GatewayRoute:
     is_by_name = bool(document.boolean("by_name"))
     if document.has("by_name") and not is_by_name:
         document.reject("by_name", "expected true; to restrict calls by name, also add allow")
+    respond = None
+    if section := _section(document, "respond"):
+        replaced = policy.response.removed if policy.response else frozenset()
+        respond = read_respond(section, conditions.path, replaced)
     document.end()
     route = GatewayRoute(
         name,
@@ -134,6 +147,10 @@ def _route(name: str, document: Section) -> GatewayRoute:
         is_by_name,
         template,
         admits_anyone,
+        addresses,
+        respond,
+        has_targets=document.has("targets"),
+        has_map_urls=document.has("map_urls"),
     )
     if is_by_name:
         _check_by_name(document, route)
@@ -146,9 +163,10 @@ def lacks_conditions(name: str, data: bytes) -> bool:
         return not any(map(document.has, ("host", "path", "by_name")))
 
 
-def allow_text(rules: Rules) -> str:
+def allow_text(rules: Rules | None, addresses: Addresses | None = None) -> str:
     """Format an ``allow`` as a line of a route document."""
-    lists = {"consumers": rules.consumers, "groups": rules.groups}
+    lists = {"consumers": rules.consumers, "groups": rules.groups} if rules else {}
+    lists["addresses"] = frozenset(addresses.networks if addresses else ())
     fields = (
         f"{field}: [{', '.join(map(_quoted, sorted(names)))}]"
         for field, names in lists.items()
@@ -217,6 +235,10 @@ def _reject_empty(section: Section) -> None:
 
 def _targets(document: Section) -> tuple[RouteTarget, ...]:
     service, entries = document.text("service"), document.sections("targets")
+    if document.has("respond") and not (service or entries):
+        for name in filter(document.has, _FORWARDING_FIELDS):
+            document.reject(name, "it needs a service; add one, or remove the field")
+        return ()
     if bool(service) == bool(entries):
         document.reject("service", "specify exactly one of service and targets")
     if service:
@@ -352,21 +374,39 @@ def _rate_limit(section: Section) -> RateLimit:
     )
 
 
-def _rules(document: Section) -> Rules | None:
+def _allow(document: Section) -> tuple[Rules | None, Addresses | None]:
     if any(isinstance(each, str) for each in document.plain("allow")):
         example = _SECTION_EXAMPLES["allow"]
         document.reject("allow", f"unless it is {ANYONE}, expected a mapping such as {example}")
     section = _section(document, "allow")
     if section is None:
-        return None
+        return None, None
     rules = Rules(frozenset(section.strings("consumers")), frozenset(section.strings("groups")))
+    networks = [_network(section, text) for text in section.strings("addresses")]
     section.end()
-    if not rules.consumers and not rules.groups:
+    names_callers = bool(rules.consumers or rules.groups)
+    if not (names_callers or networks):
         document.reject(
             "allow",
-            f"specify consumers or groups; the consumer '{EVERY_CONSUMER}' matches all consumers",
+            f"specify consumers, groups or addresses; the consumer '{EVERY_CONSUMER}' matches all "
+            "consumers",
         )
-    return rules
+    return rules if names_callers else None, Addresses.of(networks) if networks else None
+
+
+def _network(section: Section, text: str) -> IPv4Network | IPv6Network:
+    try:
+        network = ip_network(text, strict=False)
+    except ValueError:
+        section.reject(
+            "addresses", f"expected an IP address or a network such as 10.0.0.0/8, not {text!r}"
+        )
+    address = text.partition("/")[0]
+    if ip_network(address)[0] != network[0]:
+        section.reject("addresses", f"{text} has host bits; write {network} or {address}")
+    if isinstance(network, IPv6Network) and (mapped := network[0].ipv4_mapped):
+        return ip_network((mapped, network.prefixlen - 96))
+    return network
 
 
 def _section(document: Section, name: str) -> Section | None:

@@ -49,4 +49,5 @@ def _reach(route: GatewayRoute | None) -> object:
     if route is None:
         return None
     requests = route.conditions, route.is_by_name, route.rewrite
-    return requests, route.services, route.used_services, route.policy.rules, route.admits_anyone
+    status = route.respond.status if route.respond else None
+    return requests, route.services, route.used_services, route.rules, route.admits_anyone, status

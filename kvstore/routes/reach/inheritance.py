@@ -1,13 +1,14 @@
 """The routes that inherit another route's rule (``routes/table/access.py``)."""
 
 from collections.abc import Iterator, Set
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from kvstore.routes.reach.path_index import PathIndex
 from kvstore.routes.reach.prober import Prober
 from kvstore.routes.reach.samples import Sample, common_requests, entrances_of
 from kvstore.routes.table.access import Rule, Scope
+from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 
@@ -44,9 +45,10 @@ def inherited_rules(table: RoutingTable) -> list[Inheritance]:
 
 def whole_rules(prober: Prober, route: GatewayRoute) -> Iterator[str]:
     """Yield the routes whose rule covers all requests of a route that has no ``allow``."""
-    scope = Scope.of(route)
+    scope, access = Scope.of(route), prober.table.access
     for service in sorted(route.used_services):
-        for rule in prober.table.access.of_service(service).matching(scope.path.parts):
+        indexes = access.of_service(service), access.addresses_of(service)
+        for rule in (*index.matching(scope.path.parts) for index in indexes):
             if rule.scope.folded().contains(scope.folded()):
                 for sample in common_requests(route.conditions, route.conditions, prober.depth):
                     yield from _sources(prober, route, rule, sample)
@@ -54,11 +56,15 @@ def whole_rules(prober: Prober, route: GatewayRoute) -> Iterator[str]:
 
 def _sources(prober: Prober, route: GatewayRoute, rule: Rule, sample: Sample) -> list[str]:
     """Return the routes of a rule, without those that a request's enclosing route replaces."""
-    access = None if route.has_allow else prober.access(sample)
+    access = None if route.names_callers and not _has_addresses(rule) else prober.access(sample)
     if access is None or access.route != route.name:
         return list(rule.routes.values())
-    required = {allow for _, allow in access.rules}
+    required = {allow for _, allow in access.rules} - {route.addresses}
     return [name for allow, name in rule.routes.items() if allow in required]
+
+
+def _has_addresses(rule: Rule) -> bool:
+    return isinstance(next(iter(rule.routes)), Addresses)
 
 
 class InheritanceSearch:
@@ -83,9 +89,10 @@ class InheritanceSearch:
     def overlapping(self, service: str, scope: Scope) -> Iterator[Rule]:
         """Yield a service's rules that have a path in common with a scope."""
         if service not in self._indexes:
+            access = self._table.access
             rules = [
                 rule
-                for rule in self._table.access.of_service(service)
+                for rule in chain(access.of_service(service), access.addresses_of(service))
                 if self._sources is None or not self._sources.isdisjoint(rule.routes.values())
             ]
             self._indexes[service] = PathIndex((it.scope.folded().path, it) for it in rules)
@@ -94,12 +101,12 @@ class InheritanceSearch:
     def examples(self, route: GatewayRoute) -> Iterator[Example]:
         """Yield an example for each rule that a route inherits."""
         rules = self._table.access.of_route(route)
-        if rules is None:
+        if rules is None and self._table.routes.limited.keys().isdisjoint(route.services):
             return
         scope = Scope.of(route)
         for service in sorted(route.used_services):
             for rule in self.overlapping(service, scope):
-                if rule.is_replaced_by(rules.own):
+                if not _has_addresses(rule) and (rules is None or rule.is_replaced_by(rules.own)):
                     continue
                 sample = self._request_in(route, rule.scope)
                 if sample and (sources := _sources(self._prober, route, rule, sample)):

@@ -12,6 +12,7 @@ gets in through an ``allow`` that the change writes.
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from kvstore.routes.path_normalization import parts_of
@@ -26,7 +27,8 @@ from kvstore.routes.reach.samples import (
     entrances_of,
 )
 from kvstore.routes.table.access import NOBODY, Scope, access_source
-from kvstore.routes.table.policy import Rules
+from kvstore.routes.table.addresses import Addresses
+from kvstore.routes.table.policy import Allow
 from kvstore.routes.table.routes import GatewayRoute
 
 SAMPLES_MAX: Final = 100_000
@@ -82,9 +84,13 @@ def find_openings(change: RouteChange, services: Iterable[str] = ()) -> tuple[li
     for sample in islice(samples, SAMPLES_MAX):
         for each in search.openings(sample) if sample else ():
             known = openings.setdefault((each.lost, each.access.services), each)
-            if each.access.is_public and not known.access.is_public:
+            if _severity(each.access) > _severity(known.access):
                 openings[each.lost, each.access.services] = each
     return list(openings.values()), not list(islice(samples, 1))
+
+
+def _severity(access: Access) -> tuple[bool, bool]:
+    return access.is_anonymous, access.is_public
 
 
 class _Search:
@@ -96,7 +102,7 @@ class _Search:
         self._after = Prober(change.after.table, names)
         self._depth = max(self._before.depth, self._after.depth)
         self._old_rules = InheritanceSearch(self._before.table)
-        self._written = {(name, it.policy.rules) for name, it in change.new.items()}
+        self._written = {(name, allow) for name, it in change.new.items() for allow in it.rules}
         self._entrances: dict[str, Entrances] = {}
         self._methods: dict[str, list[bytes]] = {}
 
@@ -111,7 +117,7 @@ class _Search:
             old, new = self._change.old.get(name), self._change.new.get(name)
             if old:
                 yield from self._former_requests(old, new)
-            if new and not new.has_allow and not new.is_by_name:
+            if new and not new.names_callers and not new.is_by_name:
                 yield from common_requests(new.conditions, new.conditions, self._depth)
         old_routes, new_routes = self._before.table.routes, self._after.table.routes
         for service in sorted(old_routes.closed):
@@ -122,9 +128,10 @@ class _Search:
     def _lost_scopes(self) -> Iterator[tuple[str, Scope]]:
         for name, old in self._change.old.items():
             new, scope = self._change.new.get(name), Scope.of(old)
-            is_kept = new and new.policy.rules and Scope.of(new) == scope
+            kinds = set(map(type, new.rules)) if new else set()
+            is_kept = new and kinds >= set(map(type, old.rules)) and Scope.of(new) == scope
             lost = old.services - new.services if new and is_kept else old.services
-            if old.policy.rules:
+            if old.rules:
                 yield from ((service, scope) for service in sorted(lost))
         for name in self._change.names:
             if invalid := self._before.table.invalid.get(name):
@@ -159,7 +166,9 @@ class _Search:
 
     def _methods_of(self, service: str) -> list[bytes]:
         if service not in self._methods:
-            self._methods[service] = self._before.table.access.of_service(service).methods()
+            access = self._before.table.access
+            methods = access.of_service(service).methods() + access.addresses_of(service).methods()
+            self._methods[service] = sorted(set(methods))
         return self._methods[service]
 
     def _entrances_to(self, service: str) -> Entrances:
@@ -178,7 +187,7 @@ class _Search:
                 was_inherited = old is not None and old.route == new.route != name
                 yield Opening(name, sample, new, was_inherited)
 
-    def _former_rules(self, sample: Sample, new: Access) -> Iterator[tuple[str, Rules]]:
+    def _former_rules(self, sample: Sample, new: Access) -> Iterator[tuple[str, Allow]]:
         """Yield the rules that kept callers from the handler that a request now reaches."""
         table, old = self._before.table, self._before.access(sample)
         route = self._after.routes.get(new.route)
@@ -186,7 +195,9 @@ class _Search:
             (old.route and old.route == new.route)
             or (old.path == new.path and old.services & new.services)
         ):
-            yield from sorted(old.rules.entries - new.rules.entries)
+            yield from sorted(
+                (it for it in old.rules if it not in new.rules.entries), key=itemgetter(0)
+            )
             return
         if route is None or route.is_by_name:
             called = min(new.services)
@@ -195,32 +206,49 @@ class _Search:
         if called in new.services and (closing := table.routes.closing_route(called)):
             yield closing, NOBODY
         # The request is new, so compare it with what the old rules would have required of it.
+        lifting = None
         if route:
+            lifting = self._after.table.lifting(route, sample.head, new.path)
             enclosing = self._after.table.enclosing(sample.host, sample.parts, sample.head)
             route = access_source(route, enclosing, new.path)
-        own = Scope.of(route) if route and route.has_allow else None
+        own = Scope.of(route) if route and route.names_callers else None
+        parts = parts_of(new.path)
         for service in sorted(new.services):
-            for rule in table.access.of_service(service).matching(parts_of(new.path)):
-                if rule.scope.covers(parts_of(new.path), sample.method) and not (
-                    rule.is_replaced_by(own)
-                ):
-                    yield from ((name, rules) for rules, name in rule.routes.items())
+            for index, replacing in (
+                (table.access.of_service(service), own),
+                (table.access.addresses_of(service), Scope.of(lifting) if lifting else None),
+            ):
+                for rule in index.matching(parts):
+                    if rule.scope.covers(parts, sample.method) and not rule.is_replaced_by(
+                        replacing
+                    ):
+                        yield from ((name, rules) for rules, name in rule.routes.items())
 
-    def _is_intended(self, lost: str, rules: Rules, sample: Sample, new: Access) -> bool:
+    def _is_intended(self, lost: str, rules: Allow, sample: Sample, new: Access) -> bool:
         """Return whether an ``allow`` that the change writes takes the place of a lost rule."""
         change = self._change
         former = self._before.routes.get(lost)
-        for name in (lost, new.route, *(name for name, _ in new.rules.entries & self._written)):
+        names = [
+            lost,
+            new.route,
+            new.enclosing,
+            *(it for it, _ in new.rules.entries & self._written),
+        ]
+        if isinstance(rules, Addresses) and (own := self._after.routes.get(new.route)):
+            lifting = self._after.table.lifting(own, sample.head, new.path)
+            names += [lifting.name] if lifting else []
+        for name in names:
             route = change.new.get(name)
             if route is None or not route.has_allow:
+                continue
+            # Showing a maintenance page to anyone does not open the service's other routes.
+            if route.respond and route.admits_anyone and name != new.route:
                 continue
             scope = Scope.of(route)
             if name == lost:
                 is_same_service = new.route == name or new.services & route.services
                 is_heir = is_same_service and scope.covers(parts_of(new.path), sample.method)
-                if is_heir and (
-                    route.admits_anyone or not new.exceeds(route.policy.rules or NOBODY)
-                ):
+                if is_heir and not any(map(new.exceeds, route.rules)):
                     return True
             # Editing a broader route does not confirm the loss of a narrower rule.
             elif (

@@ -25,6 +25,8 @@ def plan_lines(change: RouteChange) -> Iterator[str]:
         clauses = list(dict.fromkeys(_effects(change, old, new)))
         if new and new.is_public(suffix) and (published := sorted(new.used_services - public)):
             callers = "the consumers that it allows" if new.policy.rules else "any client"
+            if new.addresses and not new.policy.rules:
+                callers = "the addresses that it allows"
             if not new.has_allow and any(whole_rules(change.after, new)):
                 callers = "the consumers that pass its inherited rules"
             clauses += [
@@ -32,6 +34,11 @@ def plan_lines(change: RouteChange) -> Iterator[str]:
                 for service in published
             ]
             clauses[-1] += "; for calls between services only, use by_name: true"
+        if new and new.respond:
+            # The other effects hold once the route forwards.
+            clauses = [f"responds with {new.respond.status} itself, and forwards nothing"]
+        elif new and old and old.respond:
+            clauses.insert(0, f"no longer responds with {old.respond.status} itself")
         if clauses:
             yield f"{change.subject(name)} {'; it '.join(clauses)}"
     yield from _new_inheritances(change)

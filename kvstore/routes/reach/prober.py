@@ -7,22 +7,23 @@ from typing import NamedTuple
 from kvstore.routes.reach.samples import Sample
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.matchers import shown
-from kvstore.routes.table.policy import EVERY_CONSUMER, Decision, Rules
+from kvstore.routes.table.policy import EVERY_CONSUMER, Allow, Decision, Rules
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable
 from kvstore.types.prefixes import SERVICES
 from kvstore.util.quoting import NAMES_MAX, counted, noun_with_names
 
 
-class NamedRules(tuple[tuple[str, Rules], ...]):
+class NamedRules(tuple[tuple[str, Allow], ...]):
     """Rules, each with its route's name. All requests that must pass the same ones share it.
 
     Hundreds of routes can inherit hundreds of rules, so each result is computed only once.
     """
 
     @cached_property
-    def entries(self) -> frozenset[tuple[str, Rules]]:
+    def entries(self) -> frozenset[tuple[str, Allow]]:
         """The names and rules, as a set."""
         return frozenset(self)
 
@@ -36,10 +37,10 @@ class NamedRules(tuple[tuple[str, Rules], ...]):
         return f"a caller that matches {allowed}" if len(distinct) > 1 else allowed
 
     @cached_property
-    def _exceeded(self) -> dict[Rules, bool]:
+    def _exceeded(self) -> dict[Allow, bool]:
         return {}
 
-    def exceeds(self, rules: Rules) -> bool:
+    def exceeds(self, rules: Allow) -> bool:
         """Return whether they admit a caller whom other rules reject."""
         if rules not in self._exceeded:
             self._exceeded[rules] = not any(is_within(own, rules) for _, own in self)
@@ -57,6 +58,7 @@ class Access(NamedTuple):
             caller must pass all of them.
         is_public: Whether public addresses serve it.
         auth_services: The names of the auth services that a caller without credentials needs.
+        enclosing: The enclosing route whose ``allow`` counts as the request's own, if any.
     """
 
     route: str
@@ -65,8 +67,14 @@ class Access(NamedTuple):
     rules: NamedRules
     is_public: bool
     auth_services: tuple[str, ...] = ()
+    enclosing: str = ""
 
-    def exceeds(self, rules: Rules) -> bool:
+    @property
+    def is_anonymous(self) -> bool:
+        """Whether it admits callers without credentials."""
+        return not any(isinstance(allow, Rules) for _, allow in self.rules)
+
+    def exceeds(self, rules: Allow) -> bool:
         """Return whether it admits a caller whom these rules reject."""
         return self.rules.exceeds(rules)
 
@@ -103,10 +111,12 @@ class Prober:
             instance = ServiceInstance(target.service, name, "sample:1", version=target.version)
             instances[SERVICES + f"{target.service}/{name}".encode()] = instance
         catalog = KnownServices(table.services.suffix).changed(instances)
-        self.table = RoutingTable(catalog, table.routes, table.invalid, table.auth_services)
+        self.table = RoutingTable(
+            catalog, table.routes, table.invalid, table.auth_services, is_probe=True
+        )
         self.routes = table.routes.by_name
         self._results: dict[Sample, Access | None] = {}
-        self._rules: dict[tuple[str, ...], NamedRules] = {}
+        self._rules: dict[tuple[tuple[str, ...], tuple[str, ...]], NamedRules] = {}
 
     @cached_property
     def depth(self) -> int:
@@ -127,35 +137,44 @@ class Prober:
 
     def _decide(self, sample: Sample) -> Access | None:
         head = sample.head
-        decision = self.table.decide(head, 0, is_public=True)
+        decision = self.table.decide(head, 0, is_public=True, address=None)
         # On a service's own host, a sample stands for a call to that service.
         is_call = bool(self.table.called_host(sample.host))
         is_public = isinstance(decision, Decision) and not (
             is_call and self.match(sample) is not self.routes[decision.route]
         )
         if is_call or not is_public:
-            decision = self.table.decide(head, 0)
+            decision = self.table.decide(head, 0, address=None)
         if not isinstance(decision, Decision):
             return None
         route = self.routes.get(decision.route)
         services = route.used_services if route else frozenset([decision.service])
         own = (decision.route,) if self.table.allow_of(decision.route) else ()
         names = own + decision.inherited
-        if (rules := self._rules.get(names)) is None:
-            rules = self._rules[names] = NamedRules(
-                (name, allow) for name in names if (allow := self.table.allow_of(name))
-            )
+        if (rules := self._rules.get((names, decision.limited_by))) is None:
+            allows: list[tuple[str, Allow | None]] = [(it, self.table.allow_of(it)) for it in names]
+            allows += [(it, self.routes[it].addresses) for it in decision.limited_by]
+            rules = NamedRules((name, allow) for name, allow in allows if allow)
+            self._rules[names, decision.limited_by] = rules
         asked = tuple(each.name for each in self.table.to_ask(decision))
-        return Access(decision.route, services, decision.target, rules, is_public, asked)
+        return Access(
+            decision.route, services, decision.target, rules, is_public, asked, decision.enclosing
+        )
 
 
-def is_within(inner: Rules, outer: Rules) -> bool:
+def is_within(inner: Allow, outer: Allow) -> bool:
     """Return whether ``outer`` allows everyone whom ``inner`` does, whatever their groups are."""
+    if isinstance(inner, Addresses):
+        return isinstance(outer, Addresses) and outer.contains(inner)
+    if isinstance(outer, Addresses):
+        return False
     is_subset = inner.consumers <= outer.consumers and inner.groups <= outer.groups
     return is_subset or EVERY_CONSUMER in outer.consumers
 
 
-def _allowed(rules: Rules) -> str:
+def _allowed(rules: Allow) -> str:
+    if isinstance(rules, Addresses):
+        return f"any client in {noun_with_names('network', rules.networks)}"
     if EVERY_CONSUMER in rules.consumers:
         return "any consumer"
     kinds = ("consumer", rules.consumers), ("group", rules.groups)

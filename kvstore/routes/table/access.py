@@ -9,7 +9,11 @@ covers it, unless its route's own ``allow`` replaces that rule. For example, wit
     status   orders.test/admin/status   -> /admin/status   monitoring, which replaces admin's rule
 
 A route without ``allow`` may take a request from an *enclosing* route that has one, as a route that
-only sets a timeout does. The request then needs what it would need on the enclosing route.
+only sets a timeout does. The request then needs what it would need on the enclosing route, even
+if that is nothing.
+
+``addresses`` are a rule of their own, which holds in addition to all others. They replace no rule,
+and only ``allow: anyone``, on the request's route or on an enclosing one, replaces them.
 
 Adding a route therefore opens nothing, except through its own ``allow``.
 """
@@ -21,7 +25,7 @@ import msgspec
 
 from kvstore.routes.path_normalization import parts_of, slash_spellings, with_slashes
 from kvstore.routes.table.matchers import PERCENT, PathPattern, folded
-from kvstore.routes.table.policy import Rules
+from kvstore.routes.table.policy import Allow, Rules
 from kvstore.routes.table.routes import GatewayRoute, InvalidRoute, Routes
 
 NOBODY: Final = Rules()
@@ -82,7 +86,7 @@ class Rule:
     def __init__(self, scope: Scope, *, is_replaceable: bool) -> None:
         self.scope = scope
         self.is_replaceable = is_replaceable
-        self.routes: dict[Rules, str] = {}
+        self.routes: dict[Allow, str] = {}
         self._replaced_by: dict[Scope, bool] = {}
 
     def is_replaced_by(self, own: Scope | None) -> bool:
@@ -136,7 +140,7 @@ class ServiceRules:
         """Return the methods that have their own rules, sorted."""
         return sorted({*rule.scope.methods for rule in self})
 
-    def add(self, route: str, allow: Rules, scope: Scope, *, is_replaceable: bool = True) -> None:
+    def add(self, route: str, allow: Allow, scope: Scope, *, is_replaceable: bool = True) -> None:
         """Add a route's ``allow``."""
         rule = self._by_scope.get((scope, is_replaceable))
         if rule is None:
@@ -192,12 +196,13 @@ class RouteRules(msgspec.Struct, frozen=True, gc=False):
 class AccessIndex:
     """The rules of a table's routes. Each service is indexed when it is first needed."""
 
-    __slots__ = ("_by_route", "_by_service", "_invalid", "_routes")
+    __slots__ = ("_addresses", "_by_route", "_by_service", "_invalid", "_routes")
 
     def __init__(self, routes: Routes, invalid: Mapping[str, InvalidRoute]) -> None:
         self._routes = routes
         self._invalid = invalid
         self._by_service: dict[str, ServiceRules] = {}
+        self._addresses: dict[str, ServiceRules] = {}
         self._by_route: dict[str, RouteRules | None] = {}
 
     def of_service(self, service: str) -> ServiceRules:
@@ -214,6 +219,23 @@ class AccessIndex:
                     rules.add(route.name, route.policy.rules, Scope.of(route))
         return rules
 
+    def addresses_of(self, service: str) -> ServiceRules:
+        """Return a service's address rules."""
+        rules = self._addresses.get(service)
+        if rules is None:
+            rules = self._addresses[service] = ServiceRules()
+            for route in self._routes.limited.get(service, ()):
+                assert route.addresses is not None, "it is indexed for them"
+                rules.add(route.name, route.addresses, Scope.of(route))
+        return rules
+
+    def limiting(
+        self, route: GatewayRoute, lifting: GatewayRoute | None, path: bytes, method: bytes
+    ) -> tuple[str, ...]:
+        """Return the routes whose addresses cover a request and are not lifted by an open one."""
+        services = tuple(map(self.addresses_of, sorted(route.used_services)))
+        return RouteRules(services, Scope.of(lifting) if lifting else None).inherited(path, method)
+
     def inherited(
         self, route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes, method: bytes
     ) -> tuple[str, ...]:
@@ -221,7 +243,9 @@ class AccessIndex:
         source = access_source(route, enclosing, path)
         rules = self.of_route(source)
         names = rules.inherited(path, method) if rules else ()
-        return names if source is route else tuple(dict.fromkeys((source.name, *names)))
+        if source is route or source.admits_anyone:
+            return names
+        return tuple(dict.fromkeys((source.name, *names)))
 
     def of_route(self, route: GatewayRoute) -> RouteRules | None:
         """Return the rules that one of the table's routes may inherit, or None if it has none."""
@@ -232,7 +256,7 @@ class AccessIndex:
             return rules
 
     def _rules_of(self, route: GatewayRoute) -> RouteRules | None:
-        own = Scope.of(route) if route.has_allow else None
+        own = Scope.of(route) if route.names_callers else None
         services = tuple(
             rules
             for rules in map(self.of_service, sorted(route.used_services))
@@ -243,12 +267,18 @@ class AccessIndex:
 
 
 def access_source(route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes) -> GatewayRoute:
-    """Return the route whose ``allow`` counts as a request's own, given its forwarded path.
-
-    That is the enclosing route only if it could send its own callers to the same handler.
-    """
-    if route.has_allow or not (enclosing and enclosing.policy.rules):
+    """Return the route whose ``allow`` counts as a request's own, given its forwarded path."""
+    if route.names_callers or enclosing is None:
         return route
+    return enclosing if reaches_handler(enclosing, route, path) else route
+
+
+def reaches_handler(enclosing: GatewayRoute, route: GatewayRoute, path: bytes) -> bool:
+    """Return whether an enclosing route could send its own callers where a route sends a request.
+
+    A maintenance page that anyone may see opens none of the routes inside it.
+    """
+    if not route.targets or (enclosing.admits_anyone and enclosing.respond):
+        return False
     has_services = route.used_services <= enclosing.used_services
-    has_path = Scope.of(enclosing).path.matches(parts_of(path))
-    return enclosing if has_services and has_path else route
+    return has_services and Scope.of(enclosing).path.matches(parts_of(path))

@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 
 from kvstore.routes.services.instances import ServiceInstance
+from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.cors import Cors
 
 EVERY_CONSUMER: Final = "*"
@@ -85,6 +86,10 @@ class Rules(msgspec.Struct, frozen=True, gc=False):
         )
 
 
+type Allow = Rules | Addresses
+"""Either part of an ``allow``. Each is a rule of its own (``access.py``)."""
+
+
 class ResponsePolicy(msgspec.Struct, frozen=True, gc=False):
     """A route's changes to its responses, including those that the gateway generates.
 
@@ -107,8 +112,8 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
         without: The lowercase names of client headers to drop: those in ``headers`` and those that
             the route removes.
         body_bytes_max: The request body limit, or None for no limit.
-        rules: The route's own ``allow``, or None if it is open. In a decision, a route that only
-            inherits rules has one that admits every consumer.
+        rules: The consumers and groups of the route's own ``allow``, or None. In a decision, a
+            route that only inherits rules has one that admits every consumer.
         response: The changes to responses, or None.
         buffer: Whether to read the whole request body first, or None if the field is absent.
         maps_urls: Whether ``Location`` and cookies' paths are mapped to public URLs.
@@ -153,6 +158,9 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
         inherited: The other routes whose ``allow`` the request must pass (``access.py``).
         other_versions: The versions that take the request if all of ``instances`` fail. Empty
             unless the weights chose its version.
+        enclosing: The enclosing route whose ``allow`` counts as the request's own, if any.
+        limited_by: The routes whose ``addresses`` admitted the client.
+        is_reusable: Whether it depends only on the request head and the table.
     """
 
     route: str
@@ -166,3 +174,6 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     path_headers: bytes = b""
     inherited: tuple[str, ...] = ()
     other_versions: Versions = ()
+    enclosing: str = ""
+    limited_by: tuple[str, ...] = ()
+    is_reusable: bool = True

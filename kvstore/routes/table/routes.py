@@ -1,11 +1,13 @@
 """Routes, and an index that finds the most specific route for a request."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
 from kvstore.routes.path_normalization import escaped
+from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.cors import Preflight
+from kvstore.routes.table.fixed_response import FixedResponse
 from kvstore.routes.table.matchers import (
     PATH_PARTS_MAX,
     PERCENT,
@@ -14,7 +16,7 @@ from kvstore.routes.table.matchers import (
     PathPattern,
     folded,
 )
-from kvstore.routes.table.policy import Policy
+from kvstore.routes.table.policy import Allow, Policy
 from kvstore.shared.http.request_head import RequestHead
 
 
@@ -80,7 +82,7 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     """A parsed route document.
 
     Attributes:
-        targets: The destinations, at least one.
+        targets: The destinations. Only a route with ``respond`` may have none.
         sticky: ``address``, ``header:NAME`` or ``cookie:NAME``, to send requests with the same
             value to the same target and instance. If empty, both are chosen at random.
         policy: The settings for matching requests.
@@ -91,6 +93,10 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         header_template: The lines of ``rewrite.headers`` that contain path parameters, as literal
             bytes and indexes of request path segments.
         admits_anyone: Whether it has ``allow: anyone``, which replaces rules but is not one.
+        addresses: Its ``allow.addresses``, or None.
+        respond: The response that it gives instead of forwarding, or None.
+        has_targets: Whether it has ``targets``. With ``service``, it keeps an enclosing route's.
+        has_map_urls: Whether it has the field ``map_urls``, which 0.14.0 cannot read.
     """
 
     name: str
@@ -103,11 +109,41 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     is_by_name: bool = False
     header_template: tuple[bytes | int, ...] = ()
     admits_anyone: bool = False
+    addresses: Addresses | None = None
+    respond: FixedResponse | None = None
+    has_targets: bool = False
+    has_map_urls: bool = False
 
     @property
     def has_allow(self) -> bool:
         """Whether it states who may call."""
+        return self.names_callers or self.addresses is not None
+
+    @property
+    def names_callers(self) -> bool:
+        """Whether its ``allow`` has more than addresses, and so replaces other rules."""
         return self.admits_anyone or self.policy.rules is not None
+
+    @property
+    def rules(self) -> tuple[Allow, ...]:
+        """The rules that its ``allow`` makes."""
+        return tuple(each for each in (self.policy.rules, self.addresses) if each is not None)
+
+    def within(self, enclosing: GatewayRoute) -> GatewayRoute:
+        """Return this route with the targets that an enclosing one has for its service.
+
+        Stickiness comes with them, so that a client gets the same version on both routes.
+        """
+        targets = tuple(it for it in enclosing.targets if it.service == self.targets[0].service)
+        return msgspec.structs.replace(
+            self, targets=targets, sticky=self.sticky or enclosing.sticky
+        )
+
+    def rank(self, host: bytes) -> tuple[object, ...]:
+        """Return a sort key among the routes that match a request. The lowest wins."""
+        conditions = self.conditions
+        specificity = conditions.host_rank(host), conditions.path.rank(), conditions.rest_rank()
+        return self.is_by_name, *specificity, self.name
 
     @property
     def services(self) -> frozenset[str]:
@@ -221,8 +257,8 @@ class Routes:
         "_folded",
         "_has_mixed_case",
         "_hosts",
+        "_subsets",
         "_wild",
-        "_with_allow",
         "by_name",
         "by_service",
         "call_hosts",
@@ -230,7 +266,9 @@ class Routes:
         "closed",
         "for_calls",
         "has_hostless",
+        "limited",
         "service_hosts",
+        "with_targets",
     )
 
     def __init__(self, routes: Iterable[GatewayRoute] = (), *, is_folded: bool = False) -> None:
@@ -248,7 +286,13 @@ class Routes:
         self._cors_by_header: list[GatewayRoute] = []
         """The routes that have both CORS settings and header conditions."""
         self._folded: Routes | None = None
-        self._with_allow: Routes | None = None
+        self._subsets: dict[object, Routes] = {}
+        """The indexes of the routes that can enclose others, each built when it is first needed."""
+        self.limited: dict[str, list[GatewayRoute]] = {}
+        """The routes with addresses, by service."""
+        self.with_targets: dict[str, list[GatewayRoute]] = {}
+        """The routes with ``targets``, by each service that has a share of their requests."""
+        self.has_hostless = False
         self._has_mixed_case = False
 
         def rank(route: GatewayRoute) -> tuple[object, ...]:
@@ -257,7 +301,12 @@ class Routes:
         for route in sorted(self.by_name.values(), key=rank):
             for service in sorted(route.services):
                 self.by_service.setdefault(service, []).append(route)
-            if route.policy.rules:
+                if route.addresses:
+                    self.limited.setdefault(service, []).append(route)
+            if route.has_targets:
+                for service in sorted({each.service for each in route.targets if each.weight}):
+                    self.with_targets.setdefault(service, []).append(route)
+            if route.rules:
                 for target in route.targets:
                     self.closed.setdefault(target.service, route.name)
             if route.is_by_name:
@@ -274,12 +323,12 @@ class Routes:
                 else:
                     self._hosts.setdefault(host, _PathNode()).add(route, parts)
             if not route.conditions.hosts:
+                self.has_hostless = True
                 self._any.add(route, parts)
                 for service in route.services:
                     self._any_by_service.setdefault(service.lower(), _PathNode()).add(route, parts)
             if route.conditions.headers and route.policy.cors:
                 self._cors_by_header.append(route)
-        self.has_hostless = bool(self._any_by_service)
         self.service_hosts = frozenset(name.lower().encode() for name in self.by_service)
         """The hosts of all services that routes lead to, without the suffix."""
         self.call_hosts = {name.lower().encode(): name for name in sorted(self.for_calls)}
@@ -307,14 +356,17 @@ class Routes:
         node = self._any_by_service.get(called.lower()) if called else self._any
         return node.find(parts, 0, head) if node else None
 
-    def find_with_allow(
-        self, host: bytes, parts: Sequence[bytes], head: RequestHead, called: str
-    ) -> GatewayRoute | None:
-        """Return the route that would take a request if all routes without ``allow`` were gone."""
-        if self._with_allow is None:
-            self._with_allow = Routes(it for it in self.by_name.values() if it.has_allow)
-        routes = self._with_allow
-        return routes.find(host, parts, head, called) or routes.for_calls.get(called)
+    def subset(self, key: Callable[[GatewayRoute], bool]) -> Routes:
+        """Return the index of the routes that have some property."""
+        if key not in self._subsets:
+            self._subsets[key] = Routes(filter(key, self.by_name.values()))
+        return self._subsets[key]
+
+    def targets_subset(self, service: str) -> Routes:
+        """Return the index of the routes whose ``targets`` give a service a share."""
+        if service not in self._subsets:
+            self._subsets[service] = Routes(self.with_targets[service])
+        return self._subsets[service]
 
     def closing_route(self, service: str) -> str:
         """Return the route that keeps a service from being called by name, or an empty string."""

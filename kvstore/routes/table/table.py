@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -31,7 +32,7 @@ from kvstore.routes.path_normalization import (
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance
-from kvstore.routes.table.access import NOBODY, AccessIndex
+from kvstore.routes.table.access import NOBODY, AccessIndex, access_source, reaches_handler
 from kvstore.routes.table.availability import unavailable_error
 from kvstore.routes.table.cors import preflight_error, preflight_of
 from kvstore.routes.table.matchers import PERCENT, cookie_of, has_fields, host_of, shown
@@ -46,6 +47,8 @@ _NOT_PUBLIC: Final = GatewayError(
     404, "No route matches this request", "This address serves only routes; add one."
 )
 """The same for every request, so that it does not reveal which services exist."""
+_NAMES_CALLERS: Final = attrgetter("names_callers")
+_ADMITS_ANYONE: Final = attrgetter("admits_anyone")
 _DIGEST_BYTES: Final = 6
 """Few enough bits for a float to represent exactly."""
 AFFINITIES: Final = 1 << 16
@@ -55,10 +58,15 @@ type _Instances = tuple[ServiceInstance, ...]
 type _Choice = tuple[RouteTarget, _Instances]
 
 
-class _InheritingError(GatewayError, frozen=True, gc=False):
-    """An error about a route's instances, which only callers that pass other rules may see."""
+class RouteResponse(GatewayError, frozen=True, gc=False):
+    """A route's ``respond``, or the error that it has no instances. Only its callers may see it.
+
+    The attributes are those of a ``Decision``.
+    """
 
     inherited: tuple[str, ...] = ()
+    enclosing: str = ""
+    limited_by: tuple[str, ...] = ()
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -69,12 +77,17 @@ class RoutingTable:
     routes: Routes = field(default_factory=Routes)
     invalid: Mapping[str, InvalidRoute] = frozendict()
     auth_services: AuthServices = field(default_factory=AuthServices)
+    is_probe: bool = False
+    """Whether routes forward in spite of ``respond``, so that a change's checks see their rules."""
     access: AccessIndex = field(init=False)
     """The rules of ``routes`` and ``invalid``."""
     _policies: dict[tuple[str, str, bool], Policy] = field(default_factory=dict, init=False)
     """A cache for ``_policy``, which is valid until the routes or auth services change."""
     _passed: dict[str, frozenset[bytes] | None] = field(default_factory=dict, init=False)
     """Likewise, by service. None means that no route to it may ask an auth service."""
+
+    _narrowed: dict[tuple[str, str], GatewayRoute] = field(default_factory=dict, init=False)
+    """The results of ``GatewayRoute.within``, by the names of both routes."""
 
     def __post_init__(self) -> None:
         self.access = AccessIndex(self.routes, self.invalid)
@@ -134,7 +147,7 @@ class RoutingTable:
         draw: float,
         *,
         is_public: bool = False,
-        address: bytes = b"",
+        address: bytes | None = b"",
         health_of: Callable[[_Instances], Health] = lambda _: Health.PASSING,
     ) -> Decision | GatewayError:
         """Route a request.
@@ -143,7 +156,7 @@ class RoutingTable:
             head: The request head as received.
             draw: A random number in [0, 1) that chooses among weighted targets.
             is_public: Whether it arrived on a public address, where services have no names.
-            address: The client's IP address, for ``sticky: address``.
+            address: The client's IP address. None assumes one that every address rule admits.
             health_of: Returns the best health among a target's instances.
         """
         try:
@@ -174,16 +187,79 @@ class RoutingTable:
         if route is None:
             return self._by_name(host, parts, path, query, head, draw, address, health_of)
         outer = None
-        if self.routes.closed and not route.has_allow and self.access.of_route(route):
+        if self.routes.closed and not route.names_callers and self.access.of_route(route):
             outer = self.enclosing(host, parts, head, is_public=is_public)
-        return self._by_route(route, path, query, head, draw, address, health_of, b"", outer)
+        if self.routes.with_targets and not route.has_targets:
+            route = self.narrowed(route, host, parts, head, is_public=is_public)
+        return self._by_route(
+            route, path, query, head, draw, address, health_of, b"", outer, is_public
+        )
 
     def enclosing(
         self, host: bytes, parts: Sequence[bytes], head: RequestHead, *, is_public: bool = False
     ) -> GatewayRoute | None:
         """Return the route with ``allow`` from which a route without one takes a request."""
-        called = "" if is_public else self.called_host(host)
-        route = self.routes.find_with_allow(host, parts, head, called)
+        return self._find_in(self.routes.subset(_NAMES_CALLERS), host, parts, head, is_public)
+
+    def lifting(
+        self, route: GatewayRoute, head: RequestHead, forwarded: bytes, *, is_public: bool = False
+    ) -> GatewayRoute | None:
+        """Return the request's own or enclosing route with ``allow: anyone``, if it has one."""
+        if route.admits_anyone or route.is_by_name:
+            return route if route.admits_anyone else None
+        routes = self.routes.subset(_ADMITS_ANYONE)
+        if not routes.by_name:
+            return None
+        outer = self._find_in(routes, host_of(head), _parts(head), head, is_public)
+        return outer if outer and reaches_handler(outer, route, forwarded) else None
+
+    def targets_source(
+        self,
+        route: GatewayRoute,
+        host: bytes,
+        parts: Sequence[bytes],
+        head: RequestHead,
+        *,
+        is_public: bool = False,
+    ) -> GatewayRoute | None:
+        """Return the route with ``targets`` from which a route with ``service`` takes a request."""
+        if route.has_targets or route.is_by_name or not route.targets:
+            return None
+        service = route.targets[0].service
+        if service not in self.routes.with_targets:
+            return None
+        return self._find_in(self.routes.targets_subset(service), host, parts, head, is_public)
+
+    def narrowed(
+        self,
+        route: GatewayRoute,
+        host: bytes,
+        parts: Sequence[bytes],
+        head: RequestHead,
+        *,
+        is_public: bool = False,
+    ) -> GatewayRoute:
+        """Return a request's route with the targets that it keeps from an enclosing one."""
+        source = self.targets_source(route, host, parts, head, is_public=is_public)
+        if source is None:
+            return route
+        key = route.name, source.name
+        if key not in self._narrowed:
+            self._narrowed[key] = route.within(source)
+        return self._narrowed[key]
+
+    def _find_in(
+        self,
+        routes: Routes,
+        host: bytes,
+        parts: Sequence[bytes],
+        head: RequestHead,
+        is_public: bool,
+    ) -> GatewayRoute | None:
+        """Return the route that would take a request if only some routes existed."""
+        needs_name = not is_public and (routes.has_hostless or routes.for_calls)
+        called = self.called_host(host) if needs_name else ""
+        route = routes.find(host, parts, head, called) or routes.for_calls.get(called)
         is_hidden = is_public and route and route.is_internal_host(host, self.services.suffix)
         return None if is_hidden else route
 
@@ -232,7 +308,7 @@ class RoutingTable:
         query: bytes,
         head: RequestHead,
         draw: float,
-        address: bytes,
+        address: bytes | None,
         health_of: Callable[[_Instances], Health],
     ) -> Decision | GatewayError:
         """Route a request that matches no route's conditions to the service that it names."""
@@ -265,10 +341,11 @@ class RoutingTable:
         query: bytes,
         head: RequestHead,
         draw: float,
-        address: bytes,
+        address: bytes | None,
         health_of: Callable[[_Instances], Health],
         prefix: bytes,
         enclosing: GatewayRoute | None = None,
+        is_public: bool = False,
     ) -> Decision | GatewayError:
         """Apply a route's targets and rewrites. A call by path has already lost its ``prefix``."""
         affinity = None
@@ -282,10 +359,20 @@ class RoutingTable:
             inherited = self.access.inherited(route, enclosing, forwarded, head.method)
         if inherited and self.invalid and (names := self.invalid.keys() & inherited):
             return _blocked_error(min(names))
-        chosen = _choose(route, self.services, head, draw, health_of)
+        is_enclosed = enclosing and access_source(route, enclosing, forwarded) is enclosing
+        source = enclosing.name if enclosing and is_enclosed else ""
+        limited_by: tuple[str, ...] = ()
+        if route.addresses or self.routes.limited:
+            limited_by = self._limiting(route, head, forwarded, is_public)
+            if address is not None and (error := self._check_address(route, limited_by, address)):
+                return error
+        responds = route.respond and not (self.is_probe and route.targets)
+        chosen = None if responds else _choose(route, self.services, head, draw, health_of)
         if chosen is None:
-            error = unavailable_error(self.services, route.targets, route.name)
-            return _InheritingError(**asdict(error), inherited=inherited) if inherited else error
+            error = self._own_response(route, path, query)
+            return RouteResponse(
+                **asdict(error), inherited=inherited, enclosing=source, limited_by=limited_by
+            )
         target, instances, other_versions = chosen
         base = b""
         if rewrite:
@@ -308,7 +395,58 @@ class RoutingTable:
             route.path_headers(path) if route.header_template else b"",
             inherited,
             other_versions,
+            source,
+            limited_by,
+            not (limited_by or len(route.targets) > 1 or route.sticky == "address"),
         )
+
+    def _own_response(self, route: GatewayRoute, path: bytes, query: bytes) -> GatewayError:
+        respond = route.respond
+        if respond is None:
+            return unavailable_error(self.services, route.targets, route.name)
+        url = respond.location.url(path, query) if respond.location else b""
+        return GatewayError(
+            respond.status,
+            f"Redirect to {url.decode()}" if url else "Fixed response",
+            f"Route {route.name} has respond, so no instance gets the request.",
+            route=route.name,
+            foreign=(respond.head(url), respond.body),
+        )
+
+    def _limiting(
+        self, route: GatewayRoute, head: RequestHead, forwarded: bytes, is_public: bool
+    ) -> tuple[str, ...]:
+        """Return the routes whose addresses a request must come from."""
+        names = [route.name] if route.addresses else []
+        limited = self.routes.limited
+        services = sorted(limited.keys() & route.used_services)
+        if not services:
+            return tuple(names)
+        lifting = self.lifting(route, head, forwarded, is_public=is_public)
+        names += self.access.limiting(route, lifting, forwarded, head.method)
+        if lifting and not route.admits_anyone:
+            # An open route lifts nothing from the routes between it and the request's own.
+            host, parts = host_of(head), _parts(head)
+            for other in (*limited[service] for service in services):
+                is_match = not (other.is_by_name or other.conditions.failing(host, parts, head)[1])
+                if is_match and other.rank(host) < lifting.rank(host):
+                    names.append(other.name)
+        return tuple(dict.fromkeys(names))
+
+    def _check_address(
+        self, route: GatewayRoute, limited_by: Sequence[str], address: bytes
+    ) -> GatewayError | None:
+        for name in limited_by:
+            addresses = self.routes.by_name[name].addresses
+            if not (addresses and addresses.admits(address)):
+                return GatewayError(
+                    403,
+                    f"The address {shown(address)} is not allowed to call this route",
+                    f"It is not among the addresses of route {name}. Behind a proxy, the gateway "
+                    "needs --trusted-proxies to see the client's address.",
+                    route=route.name,
+                )
+        return None
 
     def _policy(self, route: GatewayRoute, service: str, inherits: bool) -> Policy:
         """Return a route's policy for one of its services, including the passed headers."""
@@ -317,7 +455,11 @@ class RoutingTable:
             policy = route.policy
             if inherits and policy.rules is None:
                 policy = replace(policy, rules=_AUTHENTICATED)
-            if (passed := self._passed_to(service)) is not None:
+            passed = self._passed_to(service) if service else None
+            if route.respond and self.auth_services.by_name:
+                # No instance gets any header, but an auth service may still have to admit it.
+                passed = frozenset()
+            if passed is not None:
                 kept = frozenset() if policy.rules else CREDENTIAL_HEADERS
                 policy = replace(policy, has_auth_service=True, passed=passed - kept)
             self._policies[route.name, service, inherits] = policy
@@ -354,14 +496,15 @@ class RoutingTable:
     def access_policy(self, decision: Decision | GatewayError) -> Policy | None:
         """Return the policy that admits a request's client, or None if anyone gets the response.
 
-        Only the clients that may call a route may learn that it has no instances.
+        Only the clients that may call a route may learn that it has no instances, or get its
+        ``respond``.
         """
         if isinstance(decision, Decision):
             return decision.policy
-        lacks_instances = decision.status == HTTPStatus.SERVICE_UNAVAILABLE and decision.service
-        route = self.routes.by_name.get(decision.route) if lacks_instances else None
-        inherits = bool(inherited_by(decision))
-        if route and (inherits or route.policy.rules):
+        if not isinstance(decision, RouteResponse):
+            return None
+        route, inherits = self.routes.by_name[decision.route], bool(decision.inherited)
+        if inherits or route.policy.rules or (route.respond and route.policy.rate_limit):
             return self._policy(route, decision.service, inherits)
         return None
 
@@ -391,7 +534,8 @@ class RoutingTable:
     ) -> tuple[AuthService, ...]:
         """Return the auth services that a request needs. With more than one, it gets 503.
 
-        Only the route's own ``allow`` asks one, because a login works only on its own hosts.
+        Only the ``allow`` of the route or of its enclosing route asks one, because a login works
+        only on its own hosts.
 
         Args:
             decision: The routing result.
@@ -400,14 +544,9 @@ class RoutingTable:
         policy = self.access_policy(decision)
         if not (policy and policy.rules) or (consumer and not self.denial(decision, consumer)):
             return ()
-        return self.auth_services.granting(policy.rules.groups)
-
-    def has_drawn(self, decision: Decision) -> bool:
-        """Return whether the decision depended on more than the request head and this table."""
-        if not decision.route:
-            return False
-        route = self.routes.by_name[decision.route]
-        return len(route.targets) > 1 or route.sticky == "address"
+        assert isinstance(decision, (Decision, RouteResponse)), "no other result has a policy"
+        rules = self.allow_of(decision.enclosing) if decision.enclosing else policy.rules
+        return self.auth_services.granting(rules.groups) if rules else ()
 
     def _preflight(
         self,
@@ -511,7 +650,11 @@ class RoutingTable:
 
 def inherited_by(decision: Decision | GatewayError) -> tuple[str, ...]:
     """Return the other routes whose ``allow`` a request must pass."""
-    return decision.inherited if isinstance(decision, (Decision, _InheritingError)) else ()
+    return decision.inherited if isinstance(decision, (Decision, RouteResponse)) else ()
+
+
+def _parts(head: RequestHead) -> list[bytes]:
+    return parts_of(split_target(head.target)[0])
 
 
 def _inherited_error(error: GatewayError, route: str, source: str) -> GatewayError:
@@ -628,7 +771,7 @@ def _pick(available: Sequence[_Choice], head: RequestHead, draw: float) -> _Choi
     return None
 
 
-def _client_digest(route: GatewayRoute, head: RequestHead, address: bytes) -> int | None:
+def _client_digest(route: GatewayRoute, head: RequestHead, address: bytes | None) -> int | None:
     """Return the hash of a request's sticky value, or None if it has none."""
     kind, _, name = route.sticky.partition(":")
     key = name.encode()

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.cluster_checks import OLDEST_VERSIONS, state_formats
-from kvstore.tools.upgrade import bare_sections, teams, undefined_services
+from kvstore.tools.upgrade import bare_sections, routes, teams, undefined_services
 from kvstore.tools.upgrade.cluster import Cluster, is_current
 from kvstore.tools.upgrade.findings import Finding, Result, Step, Unchecked
 from kvstore.util.quoting import escape_text
@@ -16,6 +16,11 @@ CHECKS: Final[dict[Step, dict[str, Check]]] = {step: {} for step in Step} | {
     Step.MEMBERS: {
         "bare-section": bare_sections.documents_of_readers,
         "undefined-service": undefined_services.readers_without_definitions,
+    },
+    Step.GATEWAYS: {"narrower-route": routes.narrower_routes},
+    Step.ROLLBACK: {
+        "narrower-route": routes.narrower_routes_after_rollback,
+        "route-field": routes.unreadable_routes,
     },
     Step.PROGRAMS: {"bare-section": bare_sections.documents_of_instances},
     Step.TEAMS: {"team-limits": teams.teams_without_limits},

@@ -11,9 +11,13 @@ from kvstore.changes.client import run_change
 from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
+from kvstore.member.node.status import NodeStatus
+from kvstore.member.rpc.documents import host
 from kvstore.routes.parsing import route_parser
 from kvstore.routes.sections import reading
+from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.types import calls
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.rules.callers import CHANGE_ROUTES
 from tests.rules.changes.site import RejectedError, Site
 from tests.rules.changes.table import Done, Rejected, Rule, rows
@@ -124,12 +128,7 @@ INVALID = Rule(
             "any client can send x-consumer-claim-a",
             kind="invalid_gateway_document",
         ),
-        Rejected(
-            "no login",
-            (NEW_KEY, EXPORT, False),
-            r"add 'allow: \{groups: \[admins\]\}'",
-            kind="invalid_gateway_document",
-        ),
+        written("enclosing login", NEW_KEY, EXPORT),
         written("own login", NEW_KEY, EXPORT + "allow: {groups: [admins]}"),
     ],
 )
@@ -152,6 +151,7 @@ WRITTEN = Rule(
 )
 CHECKOUT = "service: web\nhost: a.test\npath: /checkout/*\n"
 UPLOAD = "service: web\nhost: a.test\npath: /public/upload\n"
+PARTNER = "{service: web, host: b.test, path: /pay/*, allow: {groups: [%s]}}"
 AUDIENCES = Rule(
     name="two audiences",
     given={
@@ -162,12 +162,14 @@ AUDIENCES = Rule(
     ways=WRITES,
     outcomes=[
         written("only settings", NEW_KEY, CHECKOUT + "timeouts: {response: 10s}"),
+        written("under an exception", NEW_KEY, UPLOAD),
         Rejected(
-            "under an exception",
-            (NEW_KEY, UPLOAD, False),
-            "add 'allow: anyone'",
+            "partner",
+            (NEW_KEY, PARTNER % "partners", False),
+            r"denies group \w+.*write 'allow: \{groups: \[partners, \w+\]\}'",
             kind="unintended_access",
         ),
+        written("partner beside the others", NEW_KEY, PARTNER % "partners, services, staff"),
         written("own allow", NEW_KEY, UPLOAD + "allow: anyone"),
     ],
 )
@@ -407,6 +409,54 @@ def test_rollback_can_remove_allow_anyone_under_an_auth_service(site):
     site.db.put(NEW_KEY, EXPORT + "allow: anyone")
     site.cli(f"gateway apply -f {saved('new.yaml', EXPORT)}")
     assert site.db.get(NEW_KEY).text == EXPORT
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (OPEN + "allow: {addresses: [10.0.0.0/8]}", "cannot read allow.addresses"),
+        ("{host: c.test, respond: {status: 503}}", "cannot read respond"),
+        ("{host: c.test, service: cart, map_urls: true}", "cannot read map_urls"),
+        (EXPORT, r"add 'allow: \{groups: \[admins\]\}'"),
+        (OPEN.replace("*", "open/x"), "add 'allow: anyone'"),
+    ],
+)
+def test_route_that_the_previous_release_would_not_serve_waits_for_its_gateways(
+    site, text, problem
+):
+    exception = OPEN.replace("*", "open/*") + "allow: anyone"
+    given = {**GIVEN, SSO_KEY: SSO + "path: /verify", "gateway/routes/open": exception}
+    for key, value in given.items():
+        site.db.put(key, value)
+    site.db.put("gateway/members/a/1", json.dumps({"version": PREVIOUS_VERSION}))
+    with pytest.raises(RejectedError, match=problem):
+        site.rest("PUT", f"/v1/kv/{NEW_KEY}", text)
+    site.db.put("gateway/members/a/1", json.dumps({"version": KVSTORE_VERSION}))
+    site.rest("PUT", f"/v1/kv/{NEW_KEY}", text)
+
+
+def test_new_field_waits_for_the_members(site):
+    with (
+        mock.patch.object(NodeStatus, "may_have_other_release", new=True),
+        mock.patch.object(host, "FORMAT", FORMAT + 1),
+        pytest.raises(RejectedError, match="a member is unreachable or runs"),
+    ):
+        site.rest("PUT", f"/v1/kv/{NEW_KEY}", "{host: c.test, respond: {status: 503}}")
+
+
+@pytest.mark.parametrize("command", ["revert {revision}", f"undo {NEW_KEY}"])
+def test_undo_needs_force_only_to_admit_anonymous_callers(site, command):
+    site.db.put("services/web/1", "127.0.0.1:1")
+    for allow in ("{groups: [services]}", "anyone"):
+        site.db.put(ADMIN_KEY, f"{{service: web, by_name: true, allow: {allow}}}", force=True)
+        site.db.put(NEW_KEY, PARTNER % "partners", force=True)
+        line = command.format(revision=site.db.get(NEW_KEY).revision)
+        if allow == "anyone":
+            with pytest.raises(RejectedError, match=EXPOSES):
+                site.cli(line)
+        else:
+            assert "warning: deleting route new exposes service web" in site.cli(line)
+            assert site.db.get(NEW_KEY) is None
 
 
 def test_check_parses_only_the_routes_that_changed(protected, monkeypatch):

@@ -116,8 +116,8 @@ def test_team_is_never_told_that_a_check_was_skipped(team: Site) -> None:
 
 def test_teams_routes_are_checked_against_auth_services_that_it_may_not_read(team: Site) -> None:
     cli(team, "put gateway/routes/shop.cart", PROTECTED)
-    with pytest.raises(RejectedError, match="only a route's own allow asks an auth service"):
-        cli(team, "put gateway/routes/shop.b", "{service: shop.cart, host: shop.test, path: /b}")
+    other = "{service: shop.cart, host: b.shop.test, allow: {consumers: ['sso:ada']}}"
+    assert "lists users of auth service sso" in cli(team, "put gateway/routes/shop.b", other)
     with pytest.raises(RejectedError, match="permission denied"):
         cli(team, "get gateway/issuers/sso")
 

@@ -90,6 +90,8 @@ class _GatewayRoute(msgspec.Struct):
     auth_services: Maybe[list[str]] = UNSET
     anyone: Maybe[bool] = UNSET
     inherited: Maybe[list[_Inheritance]] = UNSET
+    addresses: Maybe[list[str]] = UNSET
+    responds: Maybe[int] = UNSET
 
 
 class _GatewayIssuer(msgspec.Struct):

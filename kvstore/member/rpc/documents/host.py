@@ -29,11 +29,12 @@ from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
+from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
-from kvstore.types.prefixes import GATEWAY, ISSUERS, SERVICES
+from kvstore.types.prefixes import GATEWAY, GATEWAYS, ISSUERS, SERVICES
 from kvstore.types.rows import Rpc
 from kvstore.util.cycles import copy_of
 
@@ -186,6 +187,18 @@ class MemberHost:
     async def hidden_issuers(self) -> dict[bytes, bytes] | None:
         """Return all issuers if the caller may write a route, which can ask an auth service."""
         return await self.read_unauthorized(ISSUERS) if writes_routes(self._writable) else None
+
+    async def releases(self) -> tuple[bool, dict[bytes, bytes]]:
+        """Return whether a member may run the previous release, and the gateways' status keys."""
+        return await on_loop(self._releases)
+
+    async def _releases(self) -> tuple[bool, dict[bytes, bytes]]:
+        # Gateways write their status every second, so no change may depend on its revision.
+        stored = await self._parts.access.read(t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS)))
+        # The previous release cannot run at the newest format.
+        is_finalized = self._backend.machine.agreed_format >= FORMAT
+        has_old_member = not is_finalized and self._backend.view.may_have_other_release
+        return has_old_member, {each.key: each.value for each in stored.kvs}
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:
         """Return the error for a batch that is too large."""

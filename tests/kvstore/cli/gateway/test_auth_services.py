@@ -78,7 +78,8 @@ def test_route_with_two_auth_services_must_be_forced_once(run, db):
 
 def test_inherited_rule_asks_no_second_auth_service(run, db):
     db.put("gateway/routes/calls", "{service: web, by_name: true, allow: {groups: [partners]}}")
-    db.put(SITE_KEY, "service: web\nhost: a.test\npath: /admin/*\nallow: {groups: [staff]}")
+    admin = "service: web\nhost: a.test\npath: /admin/*\nallow: {groups: [staff]}"
+    db.put(SITE_KEY, admin, force=True)
     assert warnings(run, "put", "gateway/issuers/partners", PARTNERS) == []
     result = explained(run, url="http://web.internal/admin/x")
     assert (result["auth_service"]["name"], result["refusal"]["status"]) == ("partners", 403)
@@ -124,7 +125,8 @@ def test_route_that_lists_users_but_never_asks_warns_once(run):
 def test_inherited_rule_may_list_users_whom_the_call_by_name_identifies(run, db):
     db.put("gateway/routes/calls", "{service: web, by_name: true, allow: {groups: [staff]}}")
     guard = "service: web\nhost: web.internal\npath: /admin/*\nallow: {consumers: ['sso:ada']}"
-    assert "lists users" not in "".join(warnings(run, "put", "gateway/routes/admin", guard))
+    lines = warnings(run, "put", "gateway/routes/admin", guard, "--force")
+    assert "lists users" not in "".join(lines)
     assert explained(run, "--consumer=sso:ada", url="http://gateway/web/admin/x")["refusal"] is None
 
 

@@ -87,6 +87,12 @@ def required_rules(
         return None
     else:
         path = prefix + path
+        with_allow = [each for each in routes if each.has_allow]
+        enclosing = best(with_allow, method, host, path)
+        if enclosing is None and host != "gateway":
+            enclosing = next((each for each in with_allow if each.is_by_name), None)
+        if enclosing and "web" in enclosing.services:
+            route = enclosing
 
     def is_inherited(other: GatewayRoute) -> bool:
         methods, parts = other.conditions.methods, path.encode().split(b"/")[1:]

@@ -111,6 +111,31 @@ def test_team_adds_routes_within_the_one_that_root_created() -> None:
     assert beside("roots", new, own="host: new.test, path: /api/8")
 
 
+@pytest.mark.parametrize(
+    ("own", "theirs", "new", "is_allowed"),
+    [
+        ("/v1/*", "/pay/*", "/v1/reports/*", True),
+        ("/v1/*", "/*", "/v1/reports/*", True),
+        ("/*", "/pay/*", "/reports/*", True),
+        ("/*", "/pay/*", "/{page}/x", True),
+        ("/v1/*", "/pay/*", "/v2/*", False),
+        ("/v1/*", "/v1/*", "/v1/x", False),
+        ("/*", "/pay/*", "/pay/x", False),
+        ("/*", "/pay/*", "/PAY/*", False),
+        ("/*", "/{tenant}/pay", "/acme/*", False),
+    ],
+)
+def test_team_adds_routes_inside_its_paths_on_a_shared_host(
+    own: str, theirs: str, new: str, is_allowed: bool
+) -> None:
+    routes = {
+        name: read_route(name, f"{{service: {name}, host: a.test, path: '{path}'}}".encode())
+        for name, path in (("shop.own", own), ("blog.api", theirs), ("shop.new", new))
+    }
+    route = routes.pop("shop.new")
+    assert (not RouteOwnership(routes, []).objection(SHOP, route.name, route)) == is_allowed
+
+
 def test_every_target_must_be_registrable() -> None:
     text = "{host: new.test, targets: [{service: shop.web}, {service: cart, weight: 0}]}"
     assert unregistrable_targets(SHOP, read_route("a", text.encode())) == ["cart"]
@@ -127,7 +152,7 @@ def test_every_target_must_be_registrable() -> None:
         ("host: new.test", True),
         ("host: www.test, path: /shop/*, methods: [GET]", False),
         ("host: www.test, path: '/shop/{page}'", False),
-        ("host: www.test, path: '/shop/{page}', methods: [GET], headers: {a: b}", False),
+        ("host: www.test, path: '/shop/{page}', methods: [GET], headers: {a: b}", True),
         ("host: [www.test, news.test], path: '/shop/{page}', methods: [GET]", False),
         ("path: '/shop/{page}', methods: [GET]", False),
     ],

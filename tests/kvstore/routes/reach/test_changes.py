@@ -9,12 +9,14 @@ from hypothesis import strategies as st
 
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.parsing.route_parser import read_route
-from kvstore.routes.reach import closings, openings, prober
+from kvstore.routes.reach import cutoffs, openings, previous_release, prober
 from kvstore.routes.reach.change import RouteChange
-from kvstore.routes.reach.closings import closed_exceptions, closed_routes, routes_without_login
+from kvstore.routes.reach.closings import closed_routes
+from kvstore.routes.reach.cutoffs import find_cutoffs
 from kvstore.routes.reach.inheritance import Inheritance, inherited_rules
 from kvstore.routes.reach.openings import find_openings
 from kvstore.routes.reach.plan import plan_lines
+from kvstore.routes.reach.previous_release import closed_exceptions, routes_without_login
 from kvstore.routes.reach.samples import common_requests
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
@@ -62,6 +64,9 @@ def opened(change: RouteChange) -> str:
         ("deletes staff", "-deletes", "through DELETE a.test/*"),
         ("staff wildcard", "-staff", "group partners can then reach it through a.test/*"),
         ("admin split", "split=drained", "exposes service shop at /admin/*"),
+        ("office staff", "-office", "which the allow of route office now prevents"),
+        ("office-admin prefix", "office-admin=export", "exposes service web at /admin/*"),
+        ("staff export calls", "-calls staff=maintenance", "exposes service web"),
     ],
 )
 def test_change_that_admits_a_denied_caller_is_found(
@@ -96,6 +101,12 @@ def test_change_that_admits_a_denied_caller_is_found(
         ("admin prefix calls", "admin=open-admin"),
         ("admin tenant site", "-admin"),
         ("admin site", "-admin -site staff"),
+        ("office", "office=lab"),
+        ("office admin", "open-site"),
+        ("partners open-admin", "export"),
+        ("partners export", "open-admin"),
+        ("staff export", "staff=staff-maintenance"),
+        ("staff-maintenance export", "staff-maintenance=staff"),
     ],
 )
 def test_harmless_or_stated_change_opens_nothing(stored: str, edits: str) -> None:
@@ -126,6 +137,7 @@ def test_search_finds_an_opening_whenever_a_denied_request_passes(seed: int) -> 
         old, new = outcome(before, head), outcome(after, head)
         if old and new and (old.service, old.path) == (new.service, new.path):
             assert new.callers <= old.callers, (head, routes, edits)
+            assert new.addresses <= old.addresses, (head, routes, edits)
 
 
 def test_incomplete_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,6 +153,7 @@ def test_incomplete_search_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
         ("site", "calls", "site"),
         ("open-calls", "admin", "open-calls"),
         ("other admin", "admin=staff", "other"),
+        ("site", "office", "site"),
         ("site", "admin", ""),
         ("site", "deletes", ""),
         ("site", "site=staff", ""),
@@ -155,6 +168,38 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
 ) -> None:
     problems = list(closed_routes(change_of(stored, edits)))
     assert [f"closes all of route {closed}," in it for it in problems] == [True] * bool(closed)
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "advice"),
+    [
+        ("calls", "admin", "write 'allow: {groups: [admins, services]}' in route admin"),
+        ("partners", "admin", "write 'allow: {groups: [admins, partners]}' in route admin"),
+        ("calls slow-calls", "deletes", "denies group services (internal), which route calls"),
+        ("any-calls", "admin", "a route with 'allow: anyone'"),
+        ("calls", "office", "add their networks to the addresses of route office"),
+        ("calls admin", "admin=moved", ""),
+        ("calls admin", "-admin renamed=admin", ""),
+        ("", "calls admin", ""),
+        ("staff", "admin", ""),
+        ("wildcard", "staff", ""),
+        ("calls", "admin-calls", ""),
+        ("calls", "partners", ""),
+        ("prefix", "admin", ""),
+        ("any-calls", "office", ""),
+    ],
+)
+def test_new_rule_that_denies_the_callers_of_another_host_is_found(
+    stored: str, edits: str, advice: str
+) -> None:
+    problems, is_complete = find_cutoffs(change_of(stored, edits))
+    assert is_complete
+    assert [advice in it for it in problems] == [True] * bool(advice)
+
+
+def test_incomplete_search_for_denied_callers_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cutoffs, "SAMPLES_MAX", 1)
+    assert not find_cutoffs(change_of("calls", "admin"))[1]
 
 
 @pytest.mark.parametrize(
@@ -231,6 +276,8 @@ def test_new_route_under_an_auth_service_gets_the_allow_to_copy(
         ("site", "-site", "deleting route site no longer lets any client reach service web at /*"),
         ("staff", "login", "through a.test/login/* (before: group staff, service web at /login/*)"),
         ("admin", "status", "(before: group admins)"),
+        ("staff", "staff=staff-maintenance", "route staff responds with 503 itself"),
+        ("", "office", "lets any client in network 10.0.0.0/8 reach service web"),
         ("", "deletes", "through DELETE b.test/*"),
         ("calls", "staff", "makes service web public"),
         ("", "calls", "(before: any internal client)"),
@@ -286,7 +333,7 @@ def test_work_for_an_exception_is_linear_in_the_routes(monkeypatch: pytest.Monke
     routes = {f"t{it}": tenant % it for it in range(count)}
     routes |= {it: f"{{{ROUTES[it]}}}" for it in ("admin", "public")}
     compare = mock.Mock(wraps=common_requests)
-    monkeypatch.setattr(closings, "common_requests", compare)
+    monkeypatch.setattr(previous_release, "common_requests", compare)
     assert list(closed_exceptions(change_of(table_of(**routes), "status"))) == []
     assert 0 < compare.call_count <= 3 * count
 

@@ -8,6 +8,7 @@ from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.reach.change import RouteChange
 from kvstore.routes.reach.closings import closed_routes
 from kvstore.routes.reach.conflicts import route_conflicts
+from kvstore.routes.reach.cutoffs import find_cutoffs
 from kvstore.routes.reach.openings import find_openings
 from kvstore.routes.reach.prober import Prober
 from kvstore.routes.reach.samples import Sample
@@ -41,6 +42,7 @@ def test_examples_can_be_applied_in_order_and_leave_no_protected_path_open() -> 
             change = RouteChange(table, {route.name: route})
             assert find_openings(change) == ([], True), page.name
             assert list(closed_routes(change)) == [], page.name
+            assert find_cutoffs(change) == ([], True), page.name
             if f"gateway delete {route.name.partition('-')[0]} --force`" not in text:
                 table = table.with_routes({route.name: route})
     assert len(table.routes.by_name) >= 10

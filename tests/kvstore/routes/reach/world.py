@@ -24,6 +24,7 @@ REQUESTS = [
     for (host, path), method, headers in product(TARGETS, (b"GET", b"PUT"), ([], [(b"x", b"y")]))
 ]
 CALLERS: list[tuple[str | None, str]] = [(None, ""), ("ann", "g"), ("bob", "h"), ("eve", "gh")]
+ADDRESSES = (b"10.1.0.1", b"10.2.0.1", b"unknown")
 
 
 class Outcome(NamedTuple):
@@ -32,6 +33,7 @@ class Outcome(NamedTuple):
     path: bytes
     callers: frozenset[str | None]
     is_public: bool
+    addresses: frozenset[bytes]
 
 
 def random_route(rng: random.Random, name: str) -> GatewayRoute:
@@ -40,6 +42,9 @@ def random_route(rng: random.Random, name: str) -> GatewayRoute:
         "allow": rng.choice([None, None, "anyone", *[{"groups": [it]} for it in "ggh"]]),
         "by_name": rng.random() < 0.2,
     }
+    if fields["allow"] != "anyone" and rng.random() < 0.3:
+        allow = fields["allow"] if isinstance(fields["allow"], dict) else {}
+        fields["allow"] = allow | {"addresses": [rng.choice(["10.0.0.0/8", "10.1.0.0/16"])]}
     if not fields["by_name"]:
         path = rng.choice(["/*", "/*", "/a/*", "/a", "/{x}", "/{x}/a/*"])
         fields |= {
@@ -57,7 +62,7 @@ def table_with(routes: list[GatewayRoute]) -> RoutingTable:
 
 
 def outcome(table: RoutingTable, head: RequestHead) -> Outcome | None:
-    decision = table.decide(head, 0)
+    decision = table.decide(head, 0, address=None)
     if not isinstance(decision, Decision):
         return None
     callers = frozenset(
@@ -65,5 +70,8 @@ def outcome(table: RoutingTable, head: RequestHead) -> Outcome | None:
         for name, groups in CALLERS
         if not table.denial(decision, Consumer(name, tuple(groups)) if name else None)
     )
-    is_public = isinstance(table.decide(head, 0, is_public=True), Decision)
-    return Outcome(decision.route, decision.service, decision.target, callers, is_public)
+    is_public = isinstance(table.decide(head, 0, is_public=True, address=None), Decision)
+    addresses = frozenset(
+        it for it in ADDRESSES if isinstance(table.decide(head, 0, address=it), Decision)
+    )
+    return Outcome(decision.route, decision.service, decision.target, callers, is_public, addresses)

@@ -16,7 +16,14 @@ from kvstore.routes.path_normalization import parts_of
 from kvstore.routes.table.access import Scope
 from kvstore.routes.table.policy import Decision
 from kvstore.routes.table.table import RoutingTable
-from tests.kvstore.routes.reach.world import CALLERS, REQUESTS, outcome, random_route, table_with
+from tests.kvstore.routes.reach.world import (
+    ADDRESSES,
+    CALLERS,
+    REQUESTS,
+    outcome,
+    random_route,
+    table_with,
+)
 from tests.kvstore.routes.table.support import ROUTES, named_table, status_of, table_of
 
 
@@ -85,7 +92,10 @@ def required(table: RoutingTable, request: str) -> str:
         ("staff moved export", "a.test/admin/export", "admins staff"),
         ("partners calls export", "a.test/admin/export", "partners services"),
         ("shop-staff calls export", "a.test/admin/export", "services"),
-        ("partners open-admin export", "a.test/admin/export", "partners"),
+        ("partners open-admin export", "a.test/admin/export", ""),
+        ("admin public other", "b.test/admin/x", "admins"),
+        ("partners maintenance export", "a.test/admin/export", "partners"),
+        ("staff-maintenance partners export", "a.test/admin/export", "staff"),
         # Calls by name need a by_name route with allow.
         ("admin", "web/x", "403"),
         ("admin any-calls", "web/x", ""),
@@ -97,33 +107,100 @@ def test_request_passes_every_rule_that_covers_it(routes: str, sent: str, expect
     assert required(named_table(routes), sent) == expected
 
 
-@settings(max_examples=40)
+@pytest.mark.parametrize(
+    ("routes", "url", "admitted"),
+    [
+        ("office", "b.test/x", "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1"),
+        ("lab", "b.test/x", "10.1.0.1 ::ffff:10.1.0.1 2001:db8::1"),
+        # They hold on other hosts and beside other rules, and they accumulate.
+        ("lab staff", "a.test/x", "10.1.0.1 ::ffff:10.1.0.1 2001:db8::1"),
+        ("lab office-admin", "a.test/admin", "10.1.0.1 ::ffff:10.1.0.1"),
+        ("office-admin prefix", "b.test/web/ADMIN%2Fx", "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1"),
+        ("office-admin prefix", "b.test/web/x", "all"),
+        ("office vendor", "a.test/admin/export", ""),
+        # Only anyone lifts them, also for the routes inside it.
+        ("office health", "a.test/health", "all"),
+        ("office open-admin export", "a.test/admin/export", "all"),
+        ("office open-admin vendor", "a.test/admin/export", "192.0.2.1"),
+        ("office-admin public", "b.test/admin", "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1"),
+        (
+            "office-site any-admin export",
+            "a.test/admin/export",
+            "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1",
+        ),
+    ],
+)
+def test_client_is_in_every_network_that_covers_its_request(
+    routes: str, url: str, admitted: str
+) -> None:
+    table, head = named_table(routes), build_request_head("GET", f"http://{url}", ())
+    clients = ["10.1.0.1", "10.2.0.1", "::ffff:10.1.0.1", "2001:db8::1", "192.0.2.1", "unknown", ""]
+    results = {it: table.decide(head, 0, address=it.encode()) for it in clients}
+    passed = [it for it, result in results.items() if isinstance(result, Decision)]
+    assert passed == (clients if admitted == "all" else admitted.split())
+    assert {it.status for it in results.values() if isinstance(it, GatewayError)} <= {403}
+
+
+def test_addresses_replace_no_consumers_or_groups() -> None:
+    for routes in ("staff office-admin", "partners office-admin", "staff calls office-admin"):
+        table, head = named_table(routes), build_request_head("GET", "http://a.test/admin", ())
+        decision = table.decide(head, 0, address=b"10.0.0.1")
+        assert table.denial(decision, None)
+        assert not table.denial(decision, Consumer("ada", ("staff", "partners")))
+        assert "this assumes a client in 10.0.0.0/8" in explain(table, head).warnings[0]
+
+
+@settings(max_examples=60)
 @given(st.integers(0, 2**32))
 def test_adding_a_route_never_opens_another_routes_paths(seed: int) -> None:
     rng = random.Random(seed)
     *stored, added = (random_route(rng, f"r{number}") for number in range(rng.randrange(2, 6)))
     before, after = table_with(stored), table_with([*stored, added])
-    with_allow = table_with([it for it in (*stored, added) if it.has_allow])
+    with_callers = table_with([it for it in (*stored, added) if it.names_callers])
+    with_anyone = table_with([it for it in (*stored, added) if it.admits_anyone])
     for head in rng.sample(REQUESTS, 150):
         old, new = outcome(before, head), outcome(after, head)
         if new is None:
             continue
+        situation, parts = (head, stored, added), parts_of(new.path)
         own = after.routes.by_name.get(new.route)
-        if own and not own.has_allow and (outer := outcome(with_allow, head)):
+        if own and own.addresses:
+            assert all(map(own.addresses.admits, new.addresses)), situation
+        if own and not own.names_callers and (outer := outcome(with_callers, head)):
             enclosing = after.routes.by_name.get(outer.route)
-            if enclosing and enclosing.policy.rules and outer.service == new.service:
-                own = enclosing if Scope.of(enclosing).path.matches(parts_of(new.path)) else own
-                assert outer.path != new.path or outer.callers == new.callers, (head, stored, added)
+            if enclosing and outer.service == new.service:
+                own = enclosing if Scope.of(enclosing).path.matches(parts) else own
+                assert outer.path != new.path or outer.callers == new.callers, situation
+        opened = outcome(with_anyone, head)
+        lifting = after.routes.by_name.get(opened.route) if opened else None
         if old and old.route == new.route and own is not added:
-            assert new.callers <= old.callers, (head, stored, added)
+            assert new.callers <= old.callers, situation
+        if old and old.route == new.route and not added.admits_anyone:
+            assert new.addresses <= old.addresses, situation
         for route in after.routes.by_name.values():
             rules, scope = route.policy.rules, Scope.of(route)
-            if not rules or new.service not in route.services:
+            if new.service not in route.services or not scope.covers(parts, head.method):
                 continue
-            is_exception = own and own.has_allow and Scope.of(own).replaces(scope)
-            if scope.covers(parts_of(new.path), head.method) and not is_exception:
+            if rules and not (own and own.names_callers and Scope.of(own).replaces(scope)):
                 allowed = {name for name, groups in CALLERS if rules.allow(name, groups)}
-                assert new.callers <= allowed, (head, stored, added)
+                assert new.callers <= allowed, situation
+            if route.addresses and not (lifting and Scope.of(lifting).replaces(scope)):
+                assert new.addresses <= set(filter(route.addresses.admits, ADDRESSES)), situation
+
+
+@settings(max_examples=60)
+@given(st.integers(0, 2**32))
+def test_narrower_route_with_only_settings_changes_nobodys_access(seed: int) -> None:
+    rng = random.Random(seed)
+    stored = [random_route(rng, f"r{number}") for number in range(rng.randrange(1, 6))]
+    narrower = read_route("new", b"{service: web, host: a.test, path: /a/z, body_limit: 1MiB}")
+    before, after = table_with(stored), table_with([*stored, narrower])
+    for head in (it for it in REQUESTS if it.target == b"/a/z"):
+        old, new = outcome(before, head), outcome(after, head)
+        if old and new and (old.service, old.path) == (new.service, new.path):
+            assert new.addresses == old.addresses, (head, stored)
+            if (route := before.routes.by_name.get(old.route)) and route.names_callers:
+                assert new.callers == old.callers, (head, stored)
 
 
 @pytest.mark.parametrize(
@@ -143,13 +220,14 @@ def test_invalid_route_with_allow_is_a_rule(invalid: str, blocked: str, served: 
     assert status_of(table, f"GET http://{served}") == 200
 
 
-def test_only_a_routes_own_allow_asks_an_auth_service() -> None:
+def test_only_a_routes_own_or_enclosing_allow_asks_an_auth_service() -> None:
     sso = AuthService("sso", "shop", b"/verify", ("admins",))
-    table = named_table("admin prefix").with_auth_services([sso])
-    own, other = (
+    table = named_table("admin prefix export").with_auth_services([sso])
+    own, other, narrower = (
         table.decide(build_request_head("GET", f"http://{url}", ()), 0)
-        for url in ("a.test/admin", "b.test/web/admin")
+        for url in ("a.test/admin", "b.test/web/admin", "a.test/admin/export")
     )
+    assert table.to_ask(narrower) == (sso,)
     assert (table.to_ask(own), table.to_ask(other)) == ((sso,), ())
     assert table.to_ask(own, Consumer("ci", ("admins",))) == ()
     assert table.to_ask(own, Consumer("ci", ("staff",))) == (sso,)

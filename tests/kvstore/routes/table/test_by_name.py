@@ -82,7 +82,7 @@ def test_versions_get_their_weights(url: str) -> None:
     )
     decisions = [decide(table, url, draw / 4) for draw in range(4)]
     assert [each.instances[0].name for each in decisions] == list("aaab")
-    assert table.has_drawn(decisions[0])
+    assert not decisions[0].is_reusable
 
 
 @each_form

@@ -1,8 +1,12 @@
 """Selection among a route's targets."""
 
 import pytest
+from msgspec.structs import replace
 
+from kvstore.routes.dry_run import build_request_head
 from kvstore.routes.errors import GatewayError
+from kvstore.routes.explain import explain
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import ServiceInstance
 from kvstore.routes.table.matchers import Conditions, read_path
@@ -97,3 +101,39 @@ def test_less_healthy_target_is_skipped(first: Health, second: Health, expected:
         assert isinstance(decision, Decision)
         versions += decision.instances[0].version
     assert versions == expected
+
+
+SPLIT = "targets: [{service: shop, version: 1, weight: 0}, {service: shop, version: 2}]"
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "url", "version"),
+    [
+        (f"host: a.test, {SPLIT}", "host: a.test, service: shop", "a.test", "2"),
+        (f"host: '*.test', {SPLIT}", "host: a.test, service: shop", "a.test", "2"),
+        (f"by_name: true, {SPLIT}", "host: shop.internal, service: shop", "shop.internal", "2"),
+        (f"host: b.test, {SPLIT}", "host: a.test, service: shop", "a.test", "1"),
+        (f"by_name: true, {SPLIT}", "host: a.test, service: shop", "a.test", "1"),
+        (f"host: a.test, {SPLIT}", "host: a.test, targets: [{service: shop}]", "a.test", "1"),
+        ("host: a.test, targets: [{service: web}]", "host: a.test, service: shop", "a.test", "1"),
+    ],
+)
+def test_narrower_route_keeps_the_targets_of_its_service(
+    outer: str, inner: str, url: str, version: str
+) -> None:
+    documents = {"r": outer, "middle": f"{inner}, path: /x/*", "inner": f"{inner}, path: /x/y"}
+    routes = {name: read_route(name, f"{{{it}}}".encode()) for name, it in documents.items()}
+    table = _table(CANARY).with_routes(routes)
+    head = build_request_head("GET", f"http://{url}/x/y", ())
+    assert _versions(table, head) == [version]
+    assert len(explain(table, head).shares) == int(version)
+
+
+def test_narrower_route_keeps_a_client_on_its_version() -> None:
+    table = _table(CANARY, sticky="header:user")
+    outer = replace(table.routes.by_name["r"], has_targets=True)
+    inner = read_route("inner", b"{service: shop, path: /x}")
+    table = table.with_routes({"r": outer, "inner": inner})
+    for user in range(40):
+        heads = [RequestHead(b"GET", it, ((b"user", b"%d" % user),)) for it in (b"/", b"/x")]
+        assert len(set(_versions(table, *heads))) == 1

@@ -201,7 +201,7 @@ export function routeRow(route) {
     cells: () =>
       route.problem
         ? [name, invalid("route", route), null, null]
-        : [name, [matchers(route), warningsOf(route)], route.targets.map((target) => targetOf(target, route.targets)), callersOf(route)],
+        : [name, [matchers(route), warningsOf(route)], route.responds ? `responds with ${route.responds}` : route.targets.map((target) => targetOf(target, route.targets)), callersOf(route)],
   };
 }
 
@@ -231,7 +231,8 @@ function targetOf({ service, version, weight }, targets) {
 function callersOf(route) {
   const inherited = route.inherited ?? [];
   const sources = inherited.map(({ route: source, whole }) => h("div.quiet", {}, whole ? "inherits the rule of " : "in part, inherits the rule of ", routeLink(source)));
-  if (!route.consumers) return [inherited.some(({ whole }) => whole) ? null : h("span.quiet", {}, route.anyone ? "anyone" : "all"), sources];
+  if (route.addresses) sources.unshift(h("div", {}, `only from ${route.addresses.join(", ")}`));
+  if (!route.consumers) return [route.addresses || inherited.some(({ whole }) => whole) ? null : h("span.quiet", {}, route.anyone ? "anyone" : "all"), sources];
   const names = route.consumers.map((name) => (name === "*" ? "any consumer" : name));
   const asked = (route.auth_services ?? []).map((name) => h("div.quiet", {}, "via auth service ", issuerLink(name)));
   return [[...names, ...route.groups.map((group) => `group ${group}`)].join(", "), asked, sources];
