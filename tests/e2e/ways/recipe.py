@@ -123,10 +123,11 @@ class Recipe:
         return set(self._shell(f"ps -o pid= --ppid {self.run.pid}").stdout.split())
 
     def stop(self) -> None:
-        """Stop the instance as a service manager does, and remove the files that it wrote."""
+        """Stop the instance as a service manager does, and remove all files but its cache."""
         self.run.send_signal(signal.SIGTERM)
         self.run.process.wait(SECONDS)
-        assert self._shell("rm -r conf").returncode == 0
+        remove = "find conf -mindepth 1 -not -name '.kvstore-cache-*' -delete"
+        assert self._shell(remove).returncode == 0
 
     def close(self) -> None:
         """End all processes, in any state."""
