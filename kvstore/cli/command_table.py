@@ -84,6 +84,10 @@ SECTIONS: Final = {
         ),
     },
     "Access control": {
+        "login": Entry(
+            "auth.login:login", "Log in for 12 hours, with a password or single sign-on."
+        ),
+        "logout": Entry("auth.login:logout", "End the session from 'kvstore login'."),
         "whoami": Entry("auth.access:whoami", "Show who you are, and what you may do."),
         "access": Entry("auth.access:access", "List who may read KEY."),
         "team": Entry("auth.teams:team", "Let a team run its own services without root."),

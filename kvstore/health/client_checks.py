@@ -158,8 +158,9 @@ def _rejected(endpoint: EndpointStatus) -> Problem:
     return warning(
         id="endpoint-refuses",
         title=f"{endpoint.url} rejected the health request",
-        advice=f"{endpoint.error.rstrip('.')}. With authentication on, check KVSTORE_USER and "
-        "KVSTORE_PASSWORD. Otherwise check that this is a member's client port.",
+        advice=f"{endpoint.error.rstrip('.')}. With authentication on, run 'kvstore login', or "
+        "check KVSTORE_USER and KVSTORE_PASSWORD. Otherwise check that this is a member's client "
+        "port.",
         command="kvstore doctor --user=NAME",
         runbook="docs/operations/users.md",
     )

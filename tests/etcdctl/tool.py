@@ -13,7 +13,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
 
 ETCDCTL: Final = shutil.which("etcdctl")
-ENVIRONMENT: Final = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}
+ENVIRONMENT: Final = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3", "XDG_STATE_HOME": os.devnull}
 COMMAND_SECONDS: Final = 60.0
 LINE_SECONDS: Final = 20.0
 OUTPUT_BYTES_MAX: Final = 1 << 20

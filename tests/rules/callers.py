@@ -57,7 +57,7 @@ UNRELATED = _callers(
     service register, service watch, gateway consumer add,
     gateway consumer add-key, gateway consumer list, gateway consumer remove-key,
     gateway explain, gateway get,
-    whoami, access, team add,
+    login, logout, whoami, access, team add,
     gateway run, agent, auth disable, auth enable, auth status, user add, user delete, user get,
     user grant-role, user list, user passwd, user revoke-role, role add, role delete, role get,
     role list, role revoke-permission, token list, token revoke, token rotate, issuer delete,

@@ -12,7 +12,8 @@ from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
 from kvstore.cli.common.output import show_lines
-from kvstore.cli.common.passwords import new_password
+from kvstore.cli.common.passwords import new_password, parse_login
+from kvstore.cli.common.sessions import SessionClient
 from kvstore.client import Client, KvError
 from kvstore.types import calls
 
@@ -70,7 +71,7 @@ def _describe_caller(client: Client) -> str:
     if caller is None:
         return "This server's version does not report who you are"
     if not caller.name:
-        return "Not logged in; pass --user, or set KVSTORE_TOKEN or KVSTORE_CONFIG"
+        return "Not logged in; run 'kvstore login', or set KVSTORE_TOKEN or KVSTORE_CONFIG"
     return f"Logged in as {caller.name} (roles: {', '.join(caller.roles) or 'none'})"
 
 
@@ -178,27 +179,35 @@ def user_passwd(
 ) -> None:
     """Change a user's password, or without NAME your own.
 
-    To change your own, log in with --user and your current password. Changing another user's
-    requires the root role.
+    To change your own, you need your current password. Changing another user's requires the root
+    role.
     """
     login = client.transport.login
     own, current = ("", "") if login is None else (login.name, login.password)
+    has_session = False
+    if isinstance(client, SessionClient) and client.session.has_password:
+        own, has_session = client.session.user, True
     if name is None and not own:
         raise click.UsageError(
             "name a user, or log in with --user to change your own password; a token has none"
         )
     name = own if name is None else name
+    # Root uses etcd's call, so that this also works with etcd.
+    needs_current = bool(own) and name == own and not _is_root(client, own)
+    if needs_current and has_session:
+        current = parse_login(own, current_options().password)[1]
     if name == own and sys.stdin.isatty():
         # The prompt, which is etcdctl's, looks like the one for logging in.
         click.echo("Enter the new password.", err=True)
     secret = new_password(name, from_stdin=password_stdin or not interactive)
     response: t.AuthUserChangePasswordResponse | t.OwnPasswordResponse
-    # Root uses etcd's call, so that this also works with etcd.
-    if own and name == own and not _is_root(client, own):
+    if needs_current:
         response = client.change_own_password(current, secret)
     else:
         response = client.user_change_password(name, secret)
     show_lines(response, "Password updated")
+    if has_session and name == own:
+        click.echo("This ended your session; run 'kvstore login' again.", err=True)
 
 
 def _is_root(client: Client, name: str) -> bool:

@@ -80,7 +80,9 @@ EXAMPLES: Final = {
     "team add": "kvstore team add shop --lead developer",
     "auth enable": "kvstore user add root --password-stdin < password.txt\n"
     "kvstore role add root\nkvstore user grant-role root root\nkvstore auth enable",
-    "rollout approve": "kvstore --user developer rollout approve config/shop/ --dry-run",
+    "login": "kvstore login developer --password-stdin < password.txt",
+    "rollout approve": "kvstore rollout approve config/shop/ --dry-run",
+    "logout": "kvstore logout",
     "auth disable": "kvstore --user root auth disable",
     "token create": "kvstore token create web --read config/web/ --write services/web/\n"
     "kvstore token create shop-ci --role shop --expires 90d",

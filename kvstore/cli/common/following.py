@@ -9,6 +9,7 @@ import logging
 from functools import partial
 
 from kvstore.cli.common.global_options import current_options, current_sources
+from kvstore.cli.common.sessions import SessionClient
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.client import Client
 from kvstore.client import config as client_config
@@ -24,6 +25,10 @@ def follow_cluster(client: Client, *checks: FileCheck) -> None:
 
     ``checks`` run on the same schedule, to reload any other files that the command uses.
     """
+    if isinstance(client, SessionClient):
+        # A session must not follow the cluster to other endpoints or CAs.
+        watch_files(*checks)
+        return
     tracker = create_tracker(client)
     client.transport.follow(tracker)
     watch_files(partial(_refresh_idle_client, client, tracker), *checks)

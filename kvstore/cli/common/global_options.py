@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 import click
 from click.core import ParameterSource
 
-from kvstore.cli.common import passwords, pflag
+from kvstore.cli.common import passwords, pflag, sessions
 from kvstore.client import Client, Tls, TlsError, UnreachableError
 from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer, run
@@ -417,10 +417,25 @@ def current_options() -> GlobalOptions:
 
 def client_command[T](function: Callable[..., T]) -> Callable[..., T]:
     """Pass a connected client to a command as its first argument."""
+    return _with_client(function, connect)
 
+
+def service_command[T](function: Callable[..., T]) -> Callable[..., T]:
+    """Like ``client_command``, for a service. It must not act as whoever has logged in."""
+    return _with_client(function, connect_service)
+
+
+def anonymous_command[T](function: Callable[..., T]) -> Callable[..., T]:
+    """Like ``client_command``, without any credentials."""
+    return _with_client(function, connect_anonymously)
+
+
+def _with_client[T](
+    function: Callable[..., T], create: Callable[[GlobalOptions], Client]
+) -> Callable[..., T]:
     @functools.wraps(function)
     def command(**options: Any) -> T:
-        with connect(current_options()) as client:
+        with create(current_options()) as client:
             try:
                 return function(client, **options)
             except KvError as error:
@@ -487,7 +502,31 @@ def _config_hint(failure: str) -> str:
 
 
 def connect(options: GlobalOptions) -> Client:
-    """Create a client from the global options.
+    """Create a client that uses the session of ``kvstore login``, unless it has other credentials.
+
+    Raises:
+        click.UsageError: See ``connect_service``.
+    """
+    client = connect_service(options)
+    if options.user or options.token or options.token_file or _has_named_identity():
+        return client
+    return sessions.with_session(client)
+
+
+def _has_named_identity() -> bool:
+    """Check for an identity that was turned off, as by ``--user=``, or withheld from plain HTTP."""
+    context = click.get_current_context(silent=True)
+    sources = context.meta.get(__name__, ()) if context else ()
+    return any(name in source for source in sources for name in client_config.IDENTITIES)
+
+
+def connect_anonymously(options: GlobalOptions) -> Client:
+    """Create a client with the endpoints and TLS settings of the global options."""
+    return connect_service(options._replace(user=None, token=None, token_file=None))
+
+
+def connect_service(options: GlobalOptions) -> Client:
+    """Create a client from the global options alone, without a session.
 
     Raises:
         click.UsageError: An endpoint is not a valid URL, or a token or TLS file is unusable.

@@ -27,6 +27,19 @@ def parse_login(user: str, password: str | None) -> tuple[str, str]:
     return name, _prompt(f"Password of {name}")
 
 
+def read_password(name: str, *, from_stdin: bool) -> str:
+    """Read an existing password from the first line of standard input, or by prompting once.
+
+    Raises:
+        click.UsageError: A prompt is needed, but there is no terminal.
+    """
+    if sys.stdin.isatty():
+        return _prompt(f"Password of {name}")
+    if not from_stdin:
+        raise click.UsageError("cannot prompt without a terminal: use --password-stdin")
+    return _first_line(cast("BufferedIOBase", sys.stdin.buffer), single_line=False)
+
+
 def new_password(name: str, *, from_stdin: bool, single_line: bool = False) -> str:
     """Read a new password from the first line of standard input, or by prompting twice.
 

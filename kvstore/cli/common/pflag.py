@@ -34,7 +34,7 @@ SWITCHES: Final = frozenset(
 _ARGUMENT_OPTIONS: Final = {"prefix": ("--prefix",), "location": ("--file", "-f")}
 """Arguments that are options in other commands, and so can be given either way."""
 
-_LATER_COMMANDS: Final = frozenset({"explain", "deregister", "whoami"})
+_LATER_COMMANDS: Final = frozenset({"explain", "deregister", "whoami", "login", "logout"})
 """These yield an abbreviation to the older command that had it: ``exp`` still means ``export``."""
 
 

@@ -42,6 +42,11 @@ _COMMANDS: Final = {
     "kv delete": "use 'kvstore del KEY'",
     "kv export": "use 'kvstore export PREFIX DIR'",
     "kv import": "use 'kvstore apply FILE', which also reads Consul's exports",
+    "config": "use 'kvstore apply FILE --prefix PREFIX' to store configuration, "
+    "'kvstore export PREFIX -' to print it, or 'kvstore put KEY VALUE' to set one value",
+    "config put": "use 'kvstore apply FILE --prefix PREFIX'",
+    "config get": "use 'kvstore export PREFIX -'",
+    "config set": "use 'kvstore put KEY VALUE'",
     "operator": "use 'kvstore member list'",
     "catalog": "use 'kvstore service list'",
     "acl": "use 'kvstore role' and 'kvstore token'",

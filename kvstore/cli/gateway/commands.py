@@ -19,7 +19,12 @@ import msgspec
 
 from kvstore.cli.common import logs
 from kvstore.cli.common.following import create_tracker
-from kvstore.cli.common.global_options import ClientGroup, DurationType, connect, current_options
+from kvstore.cli.common.global_options import (
+    ClientGroup,
+    DurationType,
+    connect_service,
+    current_options,
+)
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.common.suggestions import alternative_gateway_command
 from kvstore.cli.gateway import config, consumers, explain, status
@@ -191,7 +196,7 @@ def run(
     """
     logs.set_up(log_level, log_format, sys.stderr)
     click.get_current_context().with_resource(surviving_hangup())
-    with connect(current_options()) as client:
+    with connect_service(current_options()) as client:
         tracker = create_tracker(client)
         client.transport.follow(tracker)
         # Not aconnect(), which would read the variables that the flags have overridden.

@@ -650,7 +650,7 @@ def _admin_client(directory: Path) -> Client:
     arguments = [f"--{name}={value}" for name, value in _admin_settings(directory).items()]
     arguments.append(f"--config={directory / files.ADMIN_FILE}")
     context = global_options.ClientCommand("kvstore").make_context("kvstore", arguments)
-    return global_options.connect(global_options.shared_values(context.params))
+    return global_options.connect_service(global_options.shared_values(context.params))
 
 
 def _config_option(folder: Path) -> str:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from kvstore.cli.common.following import follow_cluster
-from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
+from kvstore.cli.common.global_options import SECONDS, ClientCommand, service_command
 from kvstore.cli.programs.options import (
     check_host,
     feed_options,
@@ -93,7 +93,7 @@ lazy from kvstore.tools.programs.template import Template
 @click.option(
     "--allow-empty", is_flag=True, help="Accept a template's output that is only whitespace."
 )
-@client_command
+@service_command
 def render(
     client: Client,
     *,

@@ -17,8 +17,8 @@ from kvstore.cli.common.following import follow_cluster
 from kvstore.cli.common.global_options import (
     SECONDS,
     ClientCommand,
-    client_command,
     current_options,
+    service_command,
 )
 from kvstore.cli.programs.options import (
     check_host,
@@ -206,7 +206,7 @@ class _SignalType(click.ParamType[int]):
 )
 @instance_options
 @click.argument("command", nargs=-1, required=True)
-@client_command
+@service_command
 def run(
     client: Client,
     *,

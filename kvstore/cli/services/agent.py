@@ -16,7 +16,13 @@ import click
 
 from kvstore.cli.common import logs
 from kvstore.cli.common.following import create_tracker
-from kvstore.cli.common.global_options import ClientCommand, GlobalOptions, connect, current_options
+from kvstore.cli.common.global_options import (
+    ClientCommand,
+    GlobalOptions,
+    connect_anonymously,
+    connect_service,
+    current_options,
+)
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.client import Client, KvError
 from kvstore.shared.http.addresses import is_loopback
@@ -118,8 +124,7 @@ def agent(
     if not re.fullmatch(r"[\w.-]{1,253}", node, re.ASCII):
         raise click.UsageError(f"--node must be letters, digits, '.', '_' and '-', not {node!r}")
     options = current_options()
-    anonymous = options._replace(user=None, token=None, token_file=None)
-    with connect(anonymous) as client:
+    with connect_anonymously(options) as client:
         tracker = create_tracker(client, is_anonymous=True)
         data_dir = data_dir or state_directory() / f"agent-{address[2]}"
         doubt = ""
@@ -185,7 +190,9 @@ def _advertised_urls(options: GlobalOptions, default_token_file: Path | None) ->
     with suppress(KvError):
         for token in dict.fromkeys(tokens):
             credential = None if token == ANONYMOUS else token
-            with connect(options._replace(user=None, token=credential, token_file=None)) as client:
+            with connect_service(
+                options._replace(user=None, token=credential, token_file=None)
+            ) as client:
                 if urls := advertised_urls(client.transport):
                     return urls
     return []

@@ -14,7 +14,12 @@ from kvstore.cli.common.consequences import print_warnings, warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.following import follow_cluster
-from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
+from kvstore.cli.common.global_options import (
+    ClientGroup,
+    DurationType,
+    client_command,
+    service_command,
+)
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import note_skipped
 from kvstore.cli.common.param_types import encoded
@@ -74,7 +79,7 @@ service.add_command(add)
     "without one, the address accepts connections.",
 )
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
-@client_command
+@service_command
 def register(
     client: Client, name: str, command: tuple[str, ...], *, when_ready: bool, **options: Any
 ) -> int:

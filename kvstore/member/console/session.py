@@ -2,6 +2,8 @@
 
 import asyncio
 import secrets
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -18,6 +20,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.credentials.issuers import issuer_of
 from kvstore.member.rpc.service import Service
 from kvstore.shared.http.origins import is_own_origin
+from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.simple_tokens import SimpleTokens
 from kvstore.types import (
     AuthenticateRequest,
@@ -132,7 +135,21 @@ class ConsoleSession:
             KvError: The credentials are invalid, or the request is cross-origin.
         """
         browser.require_same_origin()
-        request = _parse_login(body)
+        token = await self._authenticate(_parse_login(body), caller)
+        return self.replace(await self._begin(token, browser), browser)
+
+    async def log_in_command(self, request: AuthenticateRequest, caller: CallContext) -> str:
+        """Verify the credentials, and return the token of a session for the command line.
+
+        Raises:
+            KvError: The credentials are invalid.
+        """
+        user = self._current_identity(await self._authenticate(request, caller)).user
+        sessions, auth = self._authorizer.sessions, self._service.machine.auth
+        return await once_shared(partial(sessions.begin_command, user, auth))
+
+    async def _authenticate(self, request: AuthenticateRequest, caller: CallContext) -> str:
+        """Check a password, and return the login token."""
         anonymous = msgspec.structs.replace(caller, token=None)
         try:
             response: AuthenticateResponse = await response_to(
@@ -144,16 +161,21 @@ class ConsoleSession:
             raise
         if response.token == request.password:
             # A service's login token is its credential, which must not be kept in a cookie.
-            raise bad_request("the console needs a user and a password, not a token")
-        return self.replace(await self._begin(response.token, browser), browser)
+            raise bad_request("a session needs a user and a password, not a token")
+        return response.token
 
-    async def _begin(self, token: str, browser: Browser) -> str:
-        """Start a session and return its token, unless users changed after the password check."""
-        auth, tokens = self._service.machine.auth, self._authorizer.tokens
-        identity = tokens.identify(token, auth.revision)
+    def _current_identity(self, token: str) -> Identity:
+        """Return a login token's identity, unless users changed after the password check."""
+        identity = self._authorizer.tokens.identify(token, self._service.machine.auth.revision)
         rejection = self._authorizer.stale_error(identity)
         if rejection is not None:
             raise rejection
+        return identity
+
+    async def _begin(self, token: str, browser: Browser) -> str:
+        """Start a browser's session, and return its token."""
+        auth, tokens = self._service.machine.auth, self._authorizer.tokens
+        identity = self._current_identity(token)
         if not isinstance(tokens, SimpleTokens):
             # An ordinary JWT would outlive its logout, and equal the user's others of that second.
             token = tokens.sign(identity.user, identity.revision, secrets.token_hex(16))
@@ -167,13 +189,13 @@ class ConsoleSession:
     def replace(self, token: str, browser: Browser, head: bytes = b"") -> HttpResponse:
         """Give a browser a new session, and describe it. ``head`` has further header lines."""
         # End the previous session now; it cannot be logged out once its cookie is replaced.
-        self._end(browser)
+        self.end(browser.claim.token)
         description = self._describe(CallContext(token))
         return HttpResponse(description, None, 200, HEAD + browser.cookie(token) + head)
 
-    def _end(self, browser: Browser) -> None:
-        """End the browser's session on all members."""
-        if token := browser.claim.token:
+    def end(self, token: str | None) -> None:
+        """End a token's session on all members."""
+        if token:
             if self._service.user_of(CallContext(token)):
                 self._authorizer.sessions.end(token)
             else:
@@ -188,7 +210,7 @@ class ConsoleSession:
         browser.require_same_origin()
         if browser.claim.rejection:
             raise HttpStatusError(403, Code.PERMISSION_DENIED, browser.claim.rejection)
-        self._end(browser)
+        self.end(browser.claim.token)
         return HttpResponse(b"", None, 204, HEAD + browser.cookie(""))
 
     def require_user(self, browser: Browser, caller: CallContext) -> None:
@@ -204,6 +226,11 @@ class ConsoleSession:
                 raise ErrorKind.RIGHTS_UNKNOWN.error()
             raise HttpStatusError(401, Code.UNAUTHENTICATED, "log in to use the console")
 
+    def sign_in_issuers(self) -> list[str]:
+        """Return the names of the issuers that offer single sign-on."""
+        issuers = self._service.machine.auth.services.issuers
+        return sorted(name for name, each in issuers.items() if each.sign_in)
+
     def _describe(self, caller: CallContext) -> bytes:
         service, settings = self._service, self._settings
         auth = service.machine.auth
@@ -212,12 +239,11 @@ class ConsoleSession:
         roles = () if user is None else user.roles
         is_root = auth.is_root(name)
         permissions = [] if is_root else auth.permissions_of(name)
-        issuers = auth.services.issuers
         fields: dict[str, Any] = {
             "authentication": auth.enabled,
             "user": None if user is None else user.name,
             "issuer": issuer_of(name),
-            "sign_in_issuers": sorted(key for key, each in issuers.items() if each.sign_in),
+            "sign_in_issuers": self.sign_in_issuers(),
             "roles": roles,
             "is_root": is_root,
             "permissions": [msgspec.Raw(_permission(each)) for each in permissions],
@@ -235,6 +261,13 @@ class ConsoleSession:
             },
         }
         return msgspec.json.encode(fields) + b"\n"
+
+
+async def once_shared(start: Callable[[Callable[[str], None]], None]) -> str:
+    """Call a method of ``Sessions``, and return its token or code once reachable members know."""
+    shared: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+    start(lambda secret: None if shared.done() else shared.set_result(secret))
+    return await shared
 
 
 def present_user_of(service: Service, caller: CallContext) -> str:

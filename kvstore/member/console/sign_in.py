@@ -5,12 +5,16 @@
 3. The page POSTs that response. The member redeems the code and starts a session.
 
 Both POSTs are same-origin, so their ``Origin`` gives the redirect URI, even behind a proxy.
+
+For ``kvstore login`` (see ``command_login.py``), the first POST names the command, which becomes
+part of the seed. The last step then returns a one-time code instead of starting a session.
 """
 
 import asyncio
 import logging
 import secrets
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
@@ -21,11 +25,18 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
 from kvstore.member.console.csrf import SECURE
-from kvstore.member.console.session import BODY_BYTES_MAX, HEAD, Browser, ConsoleSession
+from kvstore.member.console.session import (
+    BODY_BYTES_MAX,
+    HEAD,
+    Browser,
+    ConsoleSession,
+    once_shared,
+)
 from kvstore.member.console.static_files import GUARDS
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.credentials.issuers import fetch
+from kvstore.member.rpc.credentials.issuers import fetch, issuer_of
 from kvstore.member.rpc.service import Service
+from kvstore.shared.issuers.command_login import BrowserLogin
 from kvstore.shared.issuers.jwt import InvalidTokenError, claim_at, is_address, lacks_verification
 from kvstore.shared.issuers.oidc import (
     Attempt,
@@ -38,6 +49,7 @@ from kvstore.shared.issuers.oidc import (
     merge_claims,
 )
 from kvstore.shared.runtime.throttled_log import ThrottledLog
+from kvstore.store.auth.identity import name_of
 from kvstore.types import AuthenticateRequest, AuthStatusRequest
 
 log = logging.getLogger("kvstore.auth")
@@ -52,6 +64,8 @@ USER_INFO_SECONDS_MAX: Final = 5.0
 IN_FLIGHT_MAX: Final = 32
 DISCOVERY_SECONDS: Final = 600.0
 """How long a provider's endpoints are cached."""
+_COMMAND_STATE: Final = "cli."
+"""Begins the state of a command's sign-in, so that the page recognizes the provider's response."""
 
 
 class _Response(msgspec.Struct):
@@ -62,6 +76,12 @@ class _Response(msgspec.Struct):
     iss: str | None = None
     error: str = ""
     error_description: str = ""
+
+
+class _Step(_Response):
+    """The page's request. ``command`` starts the sign-in for ``kvstore login``."""
+
+    command: BrowserLogin | None = None
 
 
 class ConsoleSignIn:
@@ -107,8 +127,9 @@ class ConsoleSignIn:
         try:
             async with asyncio.timeout(PROVIDER_SECONDS_MAX):
                 if response.state is None:
-                    return await self._start(provider, redirect_uri)
-                attempt = _attempt_of(response, provider, browser, redirect_uri)
+                    return await self._start(provider, redirect_uri, response.command)
+                seed = _seed_of(response.state, browser, redirect_uri)
+                attempt = _finished_attempt(response, provider, seed)
                 principal = await self._verify(provider, attempt, redirect_uri, response.code)
         except TimeoutError:
             problem = f"The provider did not respond within {PROVIDER_SECONDS_MAX:.0f} s."
@@ -119,8 +140,13 @@ class ConsoleSignIn:
             raise self._rejection(name, caller, str(error)) from None
         finally:
             self._in_flight -= 1
-        token = await self._begin_session(name, principal, caller)
-        return self._session.replace(token, browser, _cookie(attempt.state, "", redirect_uri))
+        cleared = _cookie(attempt.state, "", redirect_uri)
+        if command := _command_of(seed):
+            issue = partial(self._verifier.sessions.issue_code, principal, command.challenge)
+            fields = {"code": await once_shared(issue), "user": name_of(principal)}
+            content = msgspec.json.encode(fields | {"command": command})
+            return HttpResponse(content + b"\n", None, 200, HEAD + cleared)
+        return self._session.replace(await self.begin_session(principal, caller), browser, cleared)
 
     def _provider(self, name: str) -> Provider:
         auth = self._service.machine.auth
@@ -141,9 +167,13 @@ class ConsoleSignIn:
         self._endpoints[key] = endpoints
         return endpoints
 
-    async def _start(self, provider: Provider, redirect_uri: str) -> HttpResponse:
+    async def _start(
+        self, provider: Provider, redirect_uri: str, command: BrowserLogin | None
+    ) -> HttpResponse:
         seed = secrets.token_urlsafe(32)
-        attempt = attempt_of(seed, provider.trusted.name)
+        if command:
+            seed += f".{command.challenge}.{command.port}"
+        attempt = _attempt_of(seed, provider)
         url = provider.authorization_url(await self._discover(provider), attempt, redirect_uri)
         head = HEAD + _cookie(attempt.state, seed, redirect_uri)
         return HttpResponse(msgspec.json.encode({"url": url}) + b"\n", None, 200, head)
@@ -184,12 +214,12 @@ class ConsoleSignIn:
                 error.hint + problem + describe_claims(claims, mapped)
             ) from None
 
-    async def _begin_session(self, name: str, principal: str, caller: CallContext) -> str:
-        shared: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._verifier.sessions.sign_in(
-            principal, lambda token: None if shared.done() else shared.set_result(token)
-        )
-        token = await shared
+    async def begin_session(
+        self, principal: str, caller: CallContext, *, is_command: bool = False
+    ) -> str:
+        """Start the session of a person who has signed in, and return its token."""
+        name, sessions = issuer_of(principal) or "", self._verifier.sessions
+        token = await once_shared(partial(sessions.sign_in, principal, is_command=is_command))
         # As a login, the sign-in is audited, and fails if the issuer has changed in the meantime.
         person = msgspec.structs.replace(caller, token=token)
         await response_to(self._service.authenticate, AuthenticateRequest(name, token), person)
@@ -210,25 +240,40 @@ class ConsoleSignIn:
         )
 
 
-def _parse(body: bytes) -> _Response:
+def _parse(body: bytes) -> _Step:
     try:
         if len(body) <= BODY_BYTES_MAX:
-            return msgspec.json.decode(body, type=_Response)
+            return msgspec.json.decode(body, type=_Step)
     except ValueError, RecursionError:
         pass
     raise bad_request("invalid sign-in: expected the provider's response as JSON, at most 16 KiB")
 
 
-def _attempt_of(
-    response: _Response, provider: Provider, browser: Browser, redirect_uri: str
-) -> Attempt:
-    """Return the sign-in that a successful response belongs to, if this browser started it."""
-    state = response.state or ""
+def _command_of(seed: str) -> BrowserLogin | None:
+    """Return the command that a seed was created for, or None for the console's own sign-in."""
+    fields = dict(zip(BrowserLogin.__struct_fields__, seed.split(".")[1:], strict=False))
+    try:
+        return msgspec.convert(fields, BrowserLogin, strict=False)
+    except msgspec.ValidationError:
+        return None
+
+
+def _attempt_of(seed: str, provider: Provider) -> Attempt:
+    attempt = attempt_of(seed, provider.trusted.name)
+    return attempt._replace(state=_COMMAND_STATE + attempt.state) if _command_of(seed) else attempt
+
+
+def _seed_of(state: str, browser: Browser, redirect_uri: str) -> str:
+    """Return the seed in the browser's cookie for a state, or an empty string."""
     pairs = (part.strip().partition("=") for part in browser.headers.get("Cookie", "").split(";"))
-    seed = next(
+    return next(
         (value for name, _, value in pairs if name == _cookie_name(state, redirect_uri)), ""
     )
-    attempt = attempt_of(seed, provider.trusted.name)
+
+
+def _finished_attempt(response: _Response, provider: Provider, seed: str) -> Attempt:
+    """Return the sign-in that a successful response belongs to, if this browser started it."""
+    state, attempt = response.state or "", _attempt_of(seed, provider)
     if not seed or not secrets.compare_digest(attempt.state.encode(), state.encode()):
         raise ProviderError(
             f"This browser did not start the sign-in in the last {ATTEMPT_SECONDS // 60} minutes, "

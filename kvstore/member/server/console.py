@@ -11,6 +11,7 @@ from kvstore.changes.send import Send
 from kvstore.errors import Code, KvError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.errors import error_fields, status_of
+from kvstore.member.console.command_login import CommandLogin
 from kvstore.member.console.consequences import CHECK_SECONDS_MAX, describe
 from kvstore.member.console.convert import Converter
 from kvstore.member.console.csrf import CsrfPolicy
@@ -24,6 +25,7 @@ from kvstore.member.rpc.service import Service
 from kvstore.member.server.aiohttp_protocol import Whole
 from kvstore.member.server.authentication import RequestCallers
 from kvstore.shared.http.peer import peer_of
+from kvstore.shared.issuers.command_login import PATH as LOGIN_PATH
 
 UI: Final = "/ui"
 CONVERT_PATH: Final = UI + "/convert/"
@@ -49,13 +51,18 @@ class Console:
         self._queries = Queries(service)
         self._session = ConsoleSession(service, settings)
         self._sign_in = ConsoleSignIn(service, self._session)
+        self._login = CommandLogin(
+            service, self._session, self._sign_in, has_console=settings.is_enabled
+        )
         self._browsers = browsers
         self._callers = callers
 
     def routes(self) -> list[web.RouteDef]:
         """Return the console's routes."""
+        login = web.post(LOGIN_PATH + "{action}", self._handle_login)
         if not self._is_enabled:
             return [
+                login,
                 web.get("/", self._disabled),
                 web.route("*", UI, self._disabled),
                 web.route("*", UI + "/{path:.*}", self._disabled),
@@ -64,6 +71,7 @@ class Console:
             web.get("/", self._redirect),
             web.get(UI, self._redirect),
             web.route("*", UI + "/session", self._handle_session),
+            login,
             web.get(SIGN_IN_PATH + "{issuer:.+}", self._return_from_provider),
             web.post(SIGN_IN_PATH + "{issuer:.+}", self._handle_sign_in),
             web.post(CONVERT_PATH + "{action}", self._convert),
@@ -100,6 +108,11 @@ class Console:
             message = "method not allowed; use GET, POST or DELETE"
             raise HttpStatusError(405, Code.UNIMPLEMENTED, message, head)
         return Whole(response)
+
+    async def _handle_login(self, request: web.Request) -> web.StreamResponse:
+        action, body = request.match_info["action"], await _body(request)
+        caller = self._callers.nameless(request)
+        return Whole(await self._login.post(action, body, self._browser(request), caller))
 
     async def _return_from_provider(self, request: web.Request) -> web.StreamResponse:
         return Whole(self._sign_in.forward(request.match_info["issuer"], request.query))

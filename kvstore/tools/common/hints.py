@@ -11,7 +11,8 @@ from kvstore.util.space_advice import KEPT_HISTORY
 
 HINTS: Final[dict[ErrorKind | None, str]] = {
     ErrorKind.USER_EMPTY: (
-        "authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN"
+        "authentication is enabled: run 'kvstore login' or pass --user; "
+        "a service, such as 'kvstore run', needs KVSTORE_TOKEN or KVSTORE_USER"
     ),
     ErrorKind.AUTH_FAILED: "check --user, KVSTORE_USER and KVSTORE_PASSWORD",
     ErrorKind.TOKEN_NOT_FOUND: "'kvstore token list' shows the tokens",

@@ -182,6 +182,7 @@ NOT_COMPARED: Final = {
         "init reset-password", "recover", "options", "completion",
     ),
     "depends on the machine's load": ("doctor", "top"),
+    "the previous release has no sessions": ("login", "logout"),
     "needs a second cluster": ("import", "make-mirror"),
     "the previous release has no key IDs": ("gateway consumer list", "gateway consumer remove-key"),
 }  # fmt: skip
@@ -196,6 +197,7 @@ def record(source: Path, url: str, directory: Path) -> dict[str, Any]:
         "PATH": "/usr/bin:/bin",
         "PYTHONPATH": str(source),
         "PYTHONUTF8": "1",
+        "XDG_STATE_HOME": str(directory / "state"),
         "KVSTORE_ENDPOINTS": url,
         "KVSTORE_USER": "root:secret",
         "KVSTORE_COMMAND_TIMEOUT": "60s",

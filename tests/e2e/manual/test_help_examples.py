@@ -133,7 +133,7 @@ def test_every_example_works(tmp_path: Path) -> None:
     for name, text in (FILES | {"jwks.json": json.dumps({"keys": [public_jwk("ES256")]})}).items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o700)
-    variables = environment()
+    variables = environment() | {"XDG_STATE_HOME": str(tmp_path / "state")}
     variables["PATH"] = f"{Path(sys.executable).parent}:{variables['PATH']}"
     # In a PID namespace, all background processes end with the shell.
     namespace = ["unshare", *user, "--net", "--pid", "--mount-proc", "--kill-child"]

@@ -44,6 +44,7 @@ SHOWN: Final = {
     "docs/operations/space.md": ("compacted revision",),
     "docs/operations/users.md": (
         "Authentication Enabled",
+        "Logged in as web",
         "as it should be",
         "Role web\nKV Read:\n\t[config/web/, config/web0) (prefix config/web/)\nKV Write:\n",
         "Token web-ci revoked",
@@ -132,7 +133,10 @@ class Network:
             self._enter += ["--user", "--preserve-credentials"]
         # Without this, an HTTP error would look like success.
         (directory / ".curlrc").write_text("silent\nshow-error\nfail-with-body\n")
-        self._environment = environment() | {"CURL_HOME": str(directory)}
+        self._environment = environment() | {
+            "CURL_HOME": str(directory),
+            "XDG_STATE_HOME": str(directory),
+        }
 
     def wait_ready(self) -> None:
         """Wait until the cluster reports that it is ready."""

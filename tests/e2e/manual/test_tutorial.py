@@ -44,7 +44,7 @@ export CURL_HOME=$PWD/..
 echo no-progress-meter >../.curlrc
 terminals=
 in_new_terminal() {
-    env -u KVSTORE_CONFIG -u KVSTORE_USER -u KVSTORE_PASSWORD bash -ec "$1" >$log 2>&1 &
+    env -u KVSTORE_CONFIG bash -ec "$1" >$log 2>&1 &
     terminals="$! $terminals"
     until eval "$2"; do kill -0 $!; sleep 1; done
 }
@@ -92,7 +92,7 @@ def test_steps_work_in_order_in_an_empty_folder(page: str, outcome: str, tmp_pat
     done = subprocess.run(
         [*ISOLATED, "bash", "-c", "\n".join([PRELUDE, *steps])],
         cwd=tmp_path / "empty",
-        env=environment() | {"PATH": path, "no_proxy": "*"},
+        env=environment() | {"PATH": path, "no_proxy": "*", "XDG_STATE_HOME": str(tmp_path)},
         stdin=subprocess.DEVNULL,
         start_new_session=True,
         timeout=SECONDS,

@@ -5,6 +5,7 @@ produces, so that a difference shows in a result instead of a timeout.
 """
 
 import contextlib
+import os
 import subprocess
 import sys
 import time
@@ -45,6 +46,7 @@ class Service(contextlib.ExitStack):
         self._directory, self._name, self._url = directory, directory.name, url
         self._key = f"services/{self._name}/a".encode()
         self._variables = {"PATH": "/usr/bin:/bin", "PYTHONPATH": str(source)}
+        self._variables["XDG_STATE_HOME"] = os.environ["XDG_STATE_HOME"]
         self._db = self.enter_context(kvstore.connect(url, timeout=WAIT_SECONDS))
 
     def _start(self, *arguments: str) -> subprocess.Popen[bytes]:

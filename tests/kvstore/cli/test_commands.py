@@ -318,7 +318,8 @@ def test_error_is_followed_by_a_hint(fake, run):
     _, _, err = run("put", "k", "v")
     assert err == (
         "error: etcdserver: user name is empty\n"
-        "hint: authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN\n"
+        "hint: authentication is enabled: run 'kvstore login' or pass --user; "
+        "a service, such as 'kvstore run', needs KVSTORE_TOKEN or KVSTORE_USER\n"
     )
     assert run("put", "k", "v")[2] == "error: etcdserver: key not found\n"
     fake.responses["children"] = KvError(Code.NOT_FOUND, "Not Found")
@@ -396,6 +397,7 @@ def test_serve_rejects_an_incomplete_key_pair_and_an_unknown_flag(run):
         (["--help"], ["msgspec", "kvstore.client", "subprocess"]),
         (["get", "--help"], ["kvstore.client.store", "kvstore.client.watch.watcher", "subprocess"]),
         (["get", "--help"], ["ssl", "logging", "concurrent.futures"]),
+        (["get", "--help"], ["hashlib", "kvstore.atomic_file", "webbrowser"]),
         (["put", "--help"], ["kvstore.cli.rollout.command", "kvstore.cli.keys.editor", "yaml"]),
         (["edit", "--help"], ["kvstore.cli.rollout.command", "kvstore.cli.keys.edit_prefix"]),
     ],

@@ -26,9 +26,17 @@ VARIABLE_ARGUMENTS = {
     # They check the arguments themselves, or act on exactly the listed items.
     *("init cluster", "init renew", "init rotate-ca", "revert", "render", "elect", "import"),
     *("rollout abort", "rollout approve", "rollout resume", "gateway delete", "recover"),
-    *("user passwd", "role revoke-permission", "history"),
+    *("user passwd", "role revoke-permission", "history", "login"),
 }
 """The commands in which an omitted or added argument has a meaning, and why that is safe."""
+
+
+@pytest.mark.parametrize(("verb", "meant"), [("put", "apply"), ("get", "export"), ("set", "put")])
+def test_config_commands_lead_to_their_equivalents(verb, meant, run):
+    code, _, err = run("config", verb, "shop")
+    assert code == 2
+    assert f"use 'kvstore {meant} " in err
+    assert "team add" not in err
 
 
 @pytest.mark.parametrize("name", COMMANDS)

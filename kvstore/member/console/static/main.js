@@ -25,6 +25,7 @@ import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
+import { isForCommand } from "./parts/sign_in.js";
 import { SCREENS, menuItems } from "./screens.js";
 
 const FIRST_MS = 3000;
@@ -250,6 +251,11 @@ async function start() {
   const main = h("main", { id: "main" }, staleWarning(), tabs, degraded, heading, fill(view, loading()));
   fill(document.body, h("a.skip", { href: "#main", on: { click: skip } }, "Skip to content"), bar, navigation, main, notices);
   const { authentication, user } = await readSession();
+  if (isForCommand) {
+    const { logInCommand } = await import("./parts/command_login.js");
+    await logInCommand(heading, view);
+    return;
+  }
   if (authentication && !user) await logIn();
   login.renew = renew;
   showBar();

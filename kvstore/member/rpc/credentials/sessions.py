@@ -1,11 +1,15 @@
-"""Console sessions, which last as long as their users are active.
+"""The sessions of the console and of ``kvstore login``.
 
-The cookie holds a token, and the session decides how long that token is accepted:
+A console session lasts as long as its user is active. The cookie holds a token, and the session
+decides how long that token is accepted:
 
 - After a password login, it is the login token. It keeps working past its own expiry while the user
   is active. A JWT is rejected without its session.
 - After a single sign-on, it is a random token. The provider's ID token may expire within minutes,
   and may be too large for a cookie.
+
+A command's session has a random token, and lasts for ``LIFETIME_SECONDS_MAX`` even if it is idle.
+Its one-time code is stored like a short session, under a key that no token can have.
 
 Members keep a token's hash in memory and send each other every change, because a proxy may send one
 page's requests to several members. After a restart or a reconnection, a member fetches the others'
@@ -36,6 +40,8 @@ IDLE_SECONDS: Final = 1800.0
 """A session expires this long after its last ``use``."""
 LIFETIME_SECONDS_MAX: Final = 12 * 3600.0
 """Limits how long an active person keeps access after the provider has disabled their account."""
+CODE_SECONDS: Final = 300.0
+"""How long a person has to paste a one-time code."""
 SESSIONS_MAX: Final = 10_000
 """The limit on sessions, including ended ones. Beyond it, the least recently used is dropped."""
 SHARE_SECONDS: Final = 30.0
@@ -45,6 +51,8 @@ UNKNOWN_LOGOUTS_MAX: Final = 1000
 PEER_SECONDS_MAX: Final = 1.0
 
 _PREFIX: Final = "kvc_"
+_COMMAND_PREFIX: Final = "kvl_"
+"""Begins the token of a command's password login, which ``identify`` must not match."""
 _SHARE: Final = "auth.session"
 _LIST: Final = "auth.sessions"
 _LOG_OUT: Final = "auth.logout"
@@ -99,11 +107,36 @@ class Sessions:
         session = _Session(_login(user, auth), self._view.now() + IDLE_SECONDS, math.inf)
         self._share(_digest(token), session, then)
 
-    def sign_in(self, principal: str, then: Callable[[str], None]) -> None:
+    def begin_command(self, user: str, auth: AuthStore, then: Callable[[str], None]) -> None:
+        """Start a command's password session, and call ``then`` as ``sign_in`` does."""
+        self._issue(_COMMAND_PREFIX, _login(user, auth), LIFETIME_SECONDS_MAX, then)
+
+    def sign_in(
+        self, principal: str, then: Callable[[str], None], *, is_command: bool = False
+    ) -> None:
         """Start a single sign-on, and call ``then`` with its token once reachable members know."""
-        token, now = _PREFIX + self._rng.randbytes(32).hex(), self._view.now()
-        session = _Session(principal, now + IDLE_SECONDS, now + LIFETIME_SECONDS_MAX)
+        self._issue(_PREFIX, principal, LIFETIME_SECONDS_MAX if is_command else IDLE_SECONDS, then)
+
+    def _issue(
+        self, prefix: str, owner: str, idle_seconds: float, then: Callable[[str], None]
+    ) -> None:
+        token, now = prefix + self._rng.randbytes(32).hex(), self._view.now()
+        session = _Session(owner, now + idle_seconds, now + LIFETIME_SECONDS_MAX)
         self._share(_digest(token), session, lambda: then(token))
+
+    def issue_code(self, principal: str, challenge: str, then: Callable[[str], None]) -> None:
+        """Create a one-time code, and call ``then`` with it once reachable members know."""
+        code, ends_at = self._rng.randbytes(16).hex(), self._view.now() + CODE_SECONDS
+        session = _Session(principal, ends_at, ends_at)
+        self._share(_code_key(code, challenge), session, lambda: then(code))
+
+    def redeem_code(self, code: str, challenge: str) -> str | None:
+        """Spend a code, and return its principal. Return None unless it is for this challenge."""
+        session = self._sessions.get(key := _code_key(code, challenge))
+        if session is None or not self._is_active(session):
+            return None
+        self._end_known(key)
+        return session.owner
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the identity of a single sign-on that has not ended, or None."""
@@ -243,6 +276,11 @@ def _login(user: str, auth: AuthStore) -> str:
     """
     account = auth.user(user)
     return "" if account is None else user + SEPARATOR + _digest(account.hashed_password).hex()
+
+
+def _code_key(code: str, challenge: str) -> bytes:
+    """Return a code's key. It is longer than a token's, so a code never authenticates a request."""
+    return _digest(code) + _digest(challenge)
 
 
 def _digest(token: str) -> bytes:

@@ -63,7 +63,7 @@ class Provider:
 provider = Provider()
 
 
-async def post(page: Page, name: str = "ci", **fields: str) -> Any:
+async def post(page: Page, name: str = "ci", **fields: Any) -> Any:
     service = page.host.service
     handlers = sign_in.ConsoleSignIn(service, ConsoleSession(service, SETTINGS))
     request = handlers.post(

@@ -11,8 +11,9 @@ const CHANNEL = "kvstore-signed-in";
 
 const post = (issuer, json) => fetchJson("POST", `/ui/signin/${encodeURIComponent(issuer)}`, { json, isLogin: true });
 
-async function start(issuer) {
-  const { url } = await post(issuer, {});
+/** Go to the provider. */
+export async function start(issuer, json = {}) {
+  const { url } = await post(issuer, json);
   try {
     sessionStorage.setItem(PLACE, location.hash);
   } catch {
@@ -33,8 +34,13 @@ function takePlace() {
 
 const { signin: requested, ...response } = Object.fromEntries(new URLSearchParams(location.search));
 const isReturn = "state" in response;
+/** Whether `kvstore login` opened this page, or the provider is responding to its sign-in. */
+export const isForCommand = "login" in response || Boolean(requested && response.state?.startsWith("cli."));
 // Keep the code out of the browser's history, and keep a reload from signing in again.
 if (requested) history.replaceState(null, "", location.pathname + (isReturn ? takePlace() : location.hash));
+
+/** Send the provider's response to the member. */
+export const finishSignIn = () => post(requested, response);
 
 /** Start or finish the sign-in that the page was opened for, if any. Return whether the person is now signed in. */
 export async function resumeSignIn() {
@@ -43,7 +49,7 @@ export async function resumeSignIn() {
     await start(requested);
     return false;
   }
-  session.current = await post(requested, response);
+  session.current = await finishSignIn();
   new BroadcastChannel(CHANNEL).postMessage(null);
   return true;
 }
