@@ -63,6 +63,8 @@ SETUP: Final = {
     "gateway status": """
         kvstore gateway --workers 1 &>gateway.log &
         eventually 'kvstore get --prefix gateway/members/ | grep .'""",
+    "gateway consumer remove-key": """
+        id=$(kvstore gateway consumer list | grep -owE '[0-9a-f]{8}' | tail -1)""",
     "rollout approve": """
         export KVSTORE_PASSWORD=secret
         kvstore --user root policy set config/shop/ --require-approval
@@ -115,7 +117,7 @@ RETRIED: Final = (
 
 def script_of(name: str) -> str:
     """Return the commands that run one example, with a real ID in place of its made-up one."""
-    example = re.sub(r"\b[0-9a-f]{16}\b", "$id", EXAMPLES[name])
+    example = re.sub(r"\b([0-9a-f]{8}){1,2}\b", "$id", EXAMPLES[name])
     if name in RUNS_UNTIL:
         check = shlex.quote(RUNS_UNTIL[name])
         example = f": >output\n{example} &>output &\neventually {check}\nkill $!\nwait $! || true"
