@@ -15,7 +15,7 @@ lazy from hashlib import sha256
 import msgspec
 
 from kvstore.client import Client, Tls
-from kvstore.client.transport.token import Bearer
+from kvstore.client.lowlevel import Bearer
 from kvstore.errors import ErrorKind, KvError
 from kvstore.shared.runtime.state_directory import state_directory
 lazy from kvstore.atomic_file import replace_file
