@@ -44,13 +44,13 @@ class Write(NamedTuple):
     hint: str = ""
 
 
-keys = st.builds(str.__add__, st.sampled_from(LAYERS), st.sampled_from(NAMES))
-puts = st.builds(lambda key, it: Write(key, *it), keys, st.sampled_from(VALUES))
-
-
 @st.composite
 def situations(draw: st.DrawFn) -> tuple[list[Write], list[Write]]:
     """Draw some stored keys, and some writes, which often change one of them."""
+    # With few names, layers often override each other.
+    names = draw(st.lists(st.sampled_from(NAMES), min_size=1, max_size=3))
+    keys = st.builds(str.__add__, st.sampled_from(LAYERS), st.sampled_from(names))
+    puts = st.builds(lambda key, it: Write(key, *it), keys, st.sampled_from(VALUES))
     stored = draw(st.lists(puts, min_size=2, max_size=6, unique_by=lambda each: each.key))
     known = st.sampled_from([each.key for each in stored])
     updates = st.builds(lambda key, it: Write(key, it[0]), known, st.sampled_from(VALUES))
@@ -132,6 +132,8 @@ def test_shortcuts_agree_with_building_every_document(
             # An unreadable document has no types to compare, although a part of it may have.
             if is_valid and all(await served(host, "json")):
                 assert verdict(quick) == verdict(complete), (stored, writes)
+                if all(before + after):
+                    assert quick.findings == complete.findings, (stored, writes)
             await host.call("delete_range", t.DeleteRangeRequest(b"config/", b"config0"))
 
     run_scenario(work, 1, size=1)
