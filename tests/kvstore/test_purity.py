@@ -10,7 +10,7 @@ DOES_IO = {
     "changes.folders": "file_warnings",
     "tools.doctor": "auth_service_checks diagnose document_checks marker_checks probe",
     "tools.gitops": "apply_watch commits directory export git past "
-    "baseline drift edits file_history removed_secrets source_plan sources "
+    "baseline drift edits file_history gateway_files removed_secrets source_plan sources "
     "undo work_tree",
 }
 

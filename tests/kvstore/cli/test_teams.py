@@ -3,7 +3,6 @@
 import io
 import json
 import shlex
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, nullcontext
 from pathlib import Path
@@ -21,6 +20,7 @@ from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Unchecked
 from kvstore.tools.upgrade.teams import teams_without_limits
 from kvstore.types.teams import limits_key
+from tests.e2e.processes import wait_for
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.routes.callers.support import public_jwk
 
@@ -384,10 +384,10 @@ def test_admin_makes_an_emergency_change_unless_roots_policy_requires_the_rollou
     assert "ask root to make the emergency change" in site.rejection("ann", emergency)
     site.run("root", "policy set config/shop. --no-require-rollout")
     site.run("ann", emergency)
-    deadline = time.monotonic() + 30
-    while "[emergency] outage" not in site.run("ann", "history config/shop.cart/a").out:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    wait_for(
+        "the change is stored",
+        lambda: "[emergency] outage" in site.run("ann", "history config/shop.cart/a").out,
+    )
 
 
 def test_admin_makes_no_emergency_change_to_keys_that_it_may_only_write(site: Site) -> None:
