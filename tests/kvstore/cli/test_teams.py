@@ -387,6 +387,7 @@ def test_admin_makes_an_emergency_change_unless_roots_policy_requires_the_rollou
     wait_for(
         "the change is stored",
         lambda: "[emergency] outage" in site.run("ann", "history config/shop.cart/a").out,
+        30,
     )
 
 

@@ -6,18 +6,30 @@ import { copyButton } from "./copy_as.js";
 import { attempt } from "./notice.js";
 import { finishSignIn, start } from "./sign_in.js";
 
-/** Ask the person to sign in for the command that opened this page, or hand it its code after the provider's response. */
+/** @typedef {{challenge: string, port: number}} Command */
+
+/**
+ * Ask the person to sign in for the command that opened this page, or hand it its code after the provider's response.
+ * @param {HTMLElement} heading
+ * @param {HTMLElement} view
+ */
 export async function logInCommand(heading, view) {
   fill(heading, "Log in from the command line");
   const query = new URLSearchParams(location.search);
-  if (query.has("login")) offer(view, { challenge: query.get("login"), port: Number(query.get("port")) });
+  const challenge = query.get("login");
+  if (challenge !== null) offer(view, { challenge, port: Number(query.get("port")) });
   else deliver(view, await finishSignIn());
 }
 
+/**
+ * @param {HTMLElement} view
+ * @param {Command} command
+ */
 function offer(view, command) {
   const failure = h("div");
+  const { sign_in_issuers: issuers } = /** @type {{sign_in_issuers: string[]}} */ (/** @type {unknown} */ (session.current));
   // Only a click starts the sign-in, because the provider may complete it without a prompt.
-  const buttons = session.current.sign_in_issuers.map((issuer) => {
+  const buttons = issuers.map((issuer) => {
     const click = () => attempt(failure, () => start(issuer, { command }));
     return h("p", {}, h("button.primary", { type: "button", on: { click } }, `Sign in with ${issuer}`));
   });
@@ -25,6 +37,10 @@ function offer(view, command) {
   fill(view, h("p", {}, buttons.length ? warning : "This cluster has no single sign-on. Run 'kvstore login NAME' with a user's name."), buttons, failure);
 }
 
+/**
+ * @param {HTMLElement} view
+ * @param {{code: string, user: string, command: Command}} result
+ */
 function deliver(view, { code, user, command: { challenge, port } }) {
   if (port) {
     location.replace(`http://127.0.0.1:${port}/?${new URLSearchParams({ code, challenge })}`);
