@@ -1,6 +1,6 @@
 """Makes a change from a command: in a member if it can, or else with the same engine here."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -159,6 +159,7 @@ class ClientHost:
     """Implements ``Host`` with nothing but calls."""
 
     may_split = True
+    arrival_revision = 0
 
     def __init__(
         self, send: Send, progress: Progress | None, *, has_message: bool, is_emergency: bool
@@ -167,6 +168,16 @@ class ClientHost:
         self._progress = progress
         self.has_message = has_message
         self.is_emergency = is_emergency
+
+    def depend_only_on(self, _keys: Iterable[bytes], /) -> None:
+        """Do nothing: only a plan's own conditions guard its write."""
+
+    async def is_settled(self) -> bool:
+        """Return True: only a member records reads."""
+        return True
+
+    async def restart(self) -> None:
+        """Do nothing."""
 
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Probe the write permissions."""

@@ -18,6 +18,7 @@ class Draft(NamedTuple):
         listing: The keys that it was compared with, if they have an entity tag.
         guards: The conditions of its one transaction. Without them, each change requires only
             that its key is unchanged, and the plan may be split.
+        depends_on: Without guards, the only keys whose values matter, if that is not all it read.
         leases: The lease of each written key. Without them, each key keeps its lease.
         origins: The source of each copied key.
         lines: The line of each key in the request's document.
@@ -51,6 +52,7 @@ class Draft(NamedTuple):
     is_past: bool = False
     may_empty: bool = True
     marks_layers: bool = True
+    depends_on: Collection[bytes] | None = None
 
     def batch(self) -> t.BatchRequest:
         """Return the transaction that makes all changes, unless the keys have changed."""

@@ -4,20 +4,18 @@ It awaits only its ``Host``, whose calls are ordinary ones as the caller. Permis
 scheduling and the audit log therefore apply, and a member and a command can both run it.
 """
 
-from typing import Final
+from functools import partial
 
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.errors import is_too_large
+from kvstore.changes.attempts import repeat
+from kvstore.changes.errors import is_rejection
 from kvstore.changes.host import Host
 from kvstore.changes.sources.batch import run_batch
-from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, KvError
 from kvstore.util.cycles import drop_frames
 lazy from kvstore.changes.planned import run_planned
-
-_REJECTING_CODES: Final = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
 
 
 async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
@@ -31,11 +29,12 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
     response = t.ChangeResponse()
     try:
         if request.batch is not None:
-            await run_batch(host, request, request.batch, response)
+            attempt = partial(run_batch, host, request, request.batch, response)
+            await repeat(host, request, response, attempt)
         else:
             await run_planned(host, request, response)
     except KvError as error:
-        if not (request.returns_rejection and _is_rejection(error)):
+        if not (request.returns_rejection and is_rejection(error)):
             raise
         drop_frames(error)
         response.rejection = replace(
@@ -47,11 +46,6 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
             kind=error.kind,
         )
     return response
-
-
-def _is_rejection(error: KvError) -> bool:
-    """Exclude the errors after which a client sends the request again, or in another way."""
-    return error.code in _REJECTING_CODES and not (is_stale_token(error) or is_too_large(error))
 
 
 def _check_request(request: t.ChangeRequest) -> None:

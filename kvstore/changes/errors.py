@@ -1,9 +1,11 @@
 """The errors with which the engine rejects a change."""
 
 from kvstore import types as t
+from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes, some_of
 
+_REJECTING_CODES = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
 _TOO_LARGE = (
     ErrorKind.TOO_MANY_OPS,
     ErrorKind.REQUEST_TOO_LARGE,
@@ -57,6 +59,11 @@ def contended() -> KvError:
 def some_keys(keys: list[bytes]) -> str:
     """Name the first few keys."""
     return some_of(list(map(escape_bytes, keys)))
+
+
+def is_rejection(error: KvError) -> bool:
+    """Exclude the errors after which a client sends the request again, or in another way."""
+    return error.code in _REJECTING_CODES and not (is_stale_token(error) or is_too_large(error))
 
 
 def is_too_large(error: KvError) -> bool:

@@ -1,6 +1,6 @@
 """The program in which the engine runs: a member, or a command whose server cannot run it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -18,15 +18,30 @@ class Host(Protocol):
         has_message: Whether the caller gives a reason for the change.
         is_emergency: Whether the caller asks to bypass the rollout rules.
         may_split: Whether a plan may take several transactions.
+        arrival_revision: The store's revision when the request arrived, or 0 if that is now.
     """
 
     has_message: bool
     is_emergency: bool
     may_split: bool
+    arrival_revision: int
 
     @property
     def send(self) -> Send:
-        """Makes a call as the caller."""
+        """Makes a call as the caller.
+
+        A member records what each call reads, and fails a write with STALE_CHECK if that has
+        changed since the attempt began.
+        """
+
+    def depend_only_on(self, keys: Iterable[bytes], /) -> None:
+        """Let the other keys that were read so far change their values, but not their types."""
+
+    async def is_settled(self) -> bool:
+        """Return whether this attempt has sent its write, or what it has read is unchanged."""
+
+    async def restart(self) -> None:
+        """Begin another attempt after a conflict."""
 
     async def forbidden(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that the caller may not write."""

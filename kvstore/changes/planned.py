@@ -2,18 +2,19 @@
 
 import secrets
 from collections.abc import Sequence
-from typing import Final
+from functools import partial
 
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes import writer
+from kvstore.changes.attempts import repeat
 from kvstore.changes.checks.check import Change
 from kvstore.changes.checks.empty_layers import emptied_layers, mark_notice
-from kvstore.changes.checks.pipeline import decide, run_checks
+from kvstore.changes.checks.pipeline import absent_kinds, decide, run_checks
 from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import ChangeConflictError, contended, keys_changed
+from kvstore.changes.errors import ChangeConflictError, keys_changed
 from kvstore.changes.exemptions import UNDECIDED
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
@@ -27,39 +28,42 @@ from kvstore.errors import Code, ConfigError, ErrorKind
 from kvstore.types import NoticeKind, calls
 from kvstore.util.private_keys import LABEL_END
 
-ATTEMPTS_MAX: Final = 64
-"""How often to plan again after a concurrent write."""
-
 
 async def run_planned(host: Host, request: t.ChangeRequest, response: t.ChangeResponse) -> None:
     """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
     # Only once: after a concurrent write, a new plan must not undo that write instead.
     request, undone = await resolved(host, request, response)
-    for _ in range(ATTEMPTS_MAX):
-        try:
-            draft = await plan_source(host, request)
-        except ShapeError as error:
-            problem = f"cannot edit these keys as one document: {error}"
-            raise ChangeConflictError(problem, ErrorKind.NOT_A_DOCUMENT) from None
-        except (FormatError, ConfigError) as error:
-            if not request.returns_rejection:
-                raise
-            line = f"line {error.line}: " if isinstance(error, FormatError) and error.line else ""
-            response.rejection = t.Rejection(Code.INVALID_ARGUMENT, f"{line}{error}")
-            response.rejection.kind = ErrorKind.INVALID_SOURCE.label
-            response.rejection.is_invalid_source = True
-            return
-        if request.planned:
-            draft = _as_planned(host, draft, request, response)
-        draft = await _with_marks(host, request, draft)
-        _describe(draft, request, response)
-        response.notices[:0] = undone
-        change = await _check(host, request, draft, response)
-        if not change.transactions or await _commit(change, response):
-            return
-        if not host.has_time():
-            break
-    raise contended()
+    await repeat(host, request, response, partial(_attempt, host, request, undone, response))
+
+
+async def _attempt(
+    host: Host, request: t.ChangeRequest, undone: list[t.Notice], response: t.ChangeResponse
+) -> bool:
+    try:
+        draft = await plan_source(host, request)
+    except ShapeError as error:
+        problem = f"cannot edit these keys as one document: {error}"
+        raise ChangeConflictError(problem, ErrorKind.NOT_A_DOCUMENT) from None
+    except (FormatError, ConfigError) as error:
+        if not request.returns_rejection:
+            raise
+        line = f"line {error.line}: " if isinstance(error, FormatError) and error.line else ""
+        response.rejection = t.Rejection(Code.INVALID_ARGUMENT, f"{line}{error}")
+        response.rejection.kind = ErrorKind.INVALID_SOURCE.label
+        response.rejection.is_invalid_source = True
+        return True
+    # A busy key must not starve a plan that names the values that it depends on.
+    if request.planned or draft.guards is not None:
+        host.depend_only_on(())
+    elif draft.depends_on is not None:
+        host.depend_only_on(draft.depends_on)
+    if request.planned:
+        draft = _as_planned(host, draft, request, response)
+    draft = await _with_marks(host, request, draft)
+    _describe(draft, request, response)
+    response.notices[:0] = undone
+    change = await _check(host, request, draft, response)
+    return not change.transactions or await _commit(change, response)
 
 
 def _skips_changed(host: Host, request: t.ChangeRequest, draft: Draft) -> bool:
@@ -225,6 +229,7 @@ async def _roll_out(
         id=settings.id or secrets.token_hex(8),
         changes=[change.for_rollout() for change in plan.changes],
         by_leader=True,
+        guarded_kinds=absent_kinds(response.notices),
     )
     started = await host.send(calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run))
     known = {notice.text for notice in response.notices}

@@ -163,6 +163,8 @@ class Rollout(StoredRecord):
         waiting: Why the current step bakes for longer than the bake time.
         exposed: Once it is withdrawn, the names of the canaries that were not failing before it.
             If it is empty, they may be any instances.
+        guarded_kinds: The kinds of finding that it did not have when it was checked, and that
+            therefore prevent its commit. Responses omit it.
     """
 
     prefix: bytes = b""
@@ -202,6 +204,7 @@ class Rollout(StoredRecord):
     verdict: str = ""
     waiting: str = ""
     exposed: list[str] = []
+    guarded_kinds: list[str] = []
 
     @property
     def in_progress(self) -> bool:

@@ -26,6 +26,7 @@ class Change:
         whole: The one transaction that would make it, unless its keys have changed.
         exemptions: The rules that its source relaxes.
         marks: The marks that a batch also writes, in the layers that it empties.
+        has_types: Whether a batch comes from an earlier plan, which has decided its types.
         is_objected: Whether a finding so far rejects it. The pipeline sets this.
         hints: The types that a batch should record. ``readers.py`` sets this.
         retyped: The types to record for overrides whose base it deletes. ``readers.py`` sets this.
@@ -39,6 +40,7 @@ class Change:
     draft: Draft | None = None
     exemptions: Exemptions = frozendict()
     marks: Sequence[bytes] = ()
+    has_types: bool = False
     is_objected: bool = False
     hints: Sequence[t.KeyHint] = ()
     retyped: Sequence[t.KeyHint] = ()

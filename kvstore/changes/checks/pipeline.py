@@ -8,10 +8,12 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, Refusal
 from kvstore.changes.checks.rule import Level, Override, Rule, Unfinished
-from kvstore.changes.checks.table import RULES
+from kvstore.changes.checks.table import ROLLOUT_KINDS, RULES
+from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.consequences.reader import checked
 from kvstore.changes.errors import conflict, how_to_force, how_to_unmask, some_keys
 from kvstore.changes.exemptions import Exemption
+from kvstore.changes.host import Host
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes, escape_text
@@ -37,6 +39,29 @@ async def run_checks(change: Change) -> list[t.Notice]:
             if any(each.level is Level.ENDS for each in rejecting):
                 break
     return findings
+
+
+async def objections(host: Host, batch: t.BatchRequest) -> list[t.Notice]:
+    """Return what a rollout's writes would do to the readers and the routes as they are now.
+
+    Raises:
+        KvError: A check could not finish.
+    """
+    request = t.ChangeRequest(batch=batch, dry_run=True, for_rollout=True)
+    writes = KeyChanges.of_operations(batch.success, batch.hints)
+    change = Change(host, request, writes, batch, has_types=True)
+    findings: list[t.Notice] = []
+    for check, rule in _BY_CHECK.items():
+        if rule.kind in ROLLOUT_KINDS and _applies(check, rule, change):
+            findings += await _run(rule, change)
+    return [each for each in findings if each.kind in ROLLOUT_KINDS]
+
+
+def absent_kinds(findings: Sequence[t.Notice]) -> list[str]:
+    """Return what a rollout with some accepted findings must not get before it commits."""
+    kinds = {each.kind for each in findings}
+    is_known = t.NoticeKind.UNCHECKED not in kinds
+    return [str(kind) for kind in ROLLOUT_KINDS if is_known and kind not in kinds]
 
 
 def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeResponse) -> None:

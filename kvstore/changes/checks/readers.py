@@ -22,7 +22,7 @@ async def _effects(change: Change) -> AsyncIterator[t.Notice]:
         [*writes.puts, *map(t.PutRequest, change.marks)],
         writes.deletes,
         writes.hints,
-        is_planned=change.draft is not None,
+        is_planned=change.draft is not None or change.has_types,
         document=change.draft.plan.prefix if change.draft and change.draft.is_document else b"",
         is_rollout=change.is_rollout,
     )

@@ -73,6 +73,11 @@ RULES: Final = (
 )
 # fmt: on
 
+REJECTING_KINDS: Final = frozenset(rule.kind for rule in RULES if rule.level is not ADVISES)
+ROLLOUT_KINDS: Final = tuple(
+    rule.kind for rule in RULES if rule.override and rule.check in (gateway.CHECK, readers.CHECK)
+)
+"""The findings that depend on other keys, so that a rollout's commit looks for them again."""
 CHECKED_PREFIXES: Final = tuple({*rule.check.prefixes for rule in RULES})
 """Every write under these goes through the engine."""
 

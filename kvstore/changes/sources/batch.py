@@ -1,6 +1,6 @@
 """Checks and makes writes that name their keys, such as a put or a deletion.
 
-They need no plan, and so no read permission, and never conflict with another write.
+They need no plan, and so no read permission. Only what their checks have read can conflict.
 """
 
 from collections import Counter
@@ -21,8 +21,8 @@ from kvstore.types.batch import nested_operations
 
 async def run_batch(
     host: Host, request: t.ChangeRequest, batch: t.BatchRequest, response: t.ChangeResponse
-) -> None:
-    """Fill in the response as the change proceeds. Raises as ``engine.run`` does."""
+) -> bool:
+    """Make one attempt, as ``attempts.repeat`` describes, and fill in the response."""
     # Only one branch runs, so together they could seem to break a document.
     probe = t.BatchRequest(batch.compare)
     holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded
@@ -47,6 +47,7 @@ async def run_batch(
             del response.result.responses[len(branch) :]
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
+    return True
 
 
 def _attachable(hints: Iterable[t.KeyHint], batch: t.BatchRequest) -> list[t.KeyHint]:

@@ -79,6 +79,7 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
         exemptions=COMPARISON if keys.compare_only else of_desired_state(request, plan.changes),
         is_document=bool(keys.split_file),
         may_empty=keys.may_empty,
+        depends_on=None if prune else [prefix + name for name in source.values],
     )
 
 

@@ -23,7 +23,8 @@ _PAGE_CHANGES = 64
 async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
     """Return the last revision of a folder, or else of the key of that name, and its description.
 
-    Keys that come and go with a lease, such as locks, do not count.
+    Keys that come and go with a lease, such as locks, do not count. Nor does a change that was
+    made after the request arrived, such as somebody else's undo.
 
     Raises:
         KvError: There is none, or undoing it may not be what the caller means.
@@ -60,7 +61,7 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
 
 
 async def _latest(host: Host, prefix: bytes, *, is_key: bool) -> t.KeyVersion | None:
-    request = t.PrefixHistoryRequest(prefix, limit=_PAGE_CHANGES)
+    request = t.PrefixHistoryRequest(prefix, host.arrival_revision, limit=_PAGE_CHANGES)
     while host.has_time():
         page = await host.send(calls.PREFIX_HISTORY, request)
         for change in page.changes:

@@ -57,6 +57,7 @@ from kvstore.tools.rollout.wait import no_instances
 from kvstore.types import calls
 from kvstore.util.prefixes import common_folder
 from kvstore.util.quoting import command, escape_bytes, escape_text, some_of
+lazy from kvstore.changes.checks.pipeline import absent_kinds
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000
@@ -160,6 +161,7 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     record = _settings(options)
     record.prefix = plan.prefix
     record.changes = [each.for_rollout() for each in plan.changes]
+    record.guarded_kinds = absent_kinds(plan.notices)
     api = RolloutApi(client.transport)
 
     def store(*, dry_run: bool) -> t.RolloutStartResponse:

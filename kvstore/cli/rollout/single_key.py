@@ -33,7 +33,8 @@ def roll_out_key(
         force=options["force"],
         unmask=options["unmask"],
     )
-    hint = next((each.hint for each in make_change(client.transport, check).hints), None)
+    preview = make_change(client.transport, check)
+    hint = next((each.hint for each in preview.hints), None)
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value, hint)]
-    plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])
+    plan = Plan(folder, 0, changes, [], is_emptying=False, notices=preview.notices)
     roll_out(client, plan, options)

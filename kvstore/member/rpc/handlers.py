@@ -132,7 +132,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     checked_readers = CheckedReaders(access, definitions, instance_readers)
     readers = ReaderHandlers(access, registry, instance_readers, checked_readers, tasks)
     checks = CheckHandlers(access, documents, checker, tasks, checked_readers)
-    policies = PolicyHandlers(backend, checker, tasks, checks)
+    policies = PolicyHandlers(access, checker, tasks, checks)
     kv = KvHandlers(
         backend,
         node.maintenance.alarms,

@@ -85,6 +85,10 @@ class ReadSet:
         """Keep the present conflict ranges, so that several writes can share this set."""
         self._sealed = self.conflict_ranges()
 
+    def is_latest(self, store: Store) -> bool:
+        """Return whether no key and no policy at all has changed on this member."""
+        return self.revision == store.revision and self._policy_revision == store.policies.revision
+
     def conflict_ranges(self) -> ConflictRanges:
         """Return the form that a command carries. It may cover more than was read."""
         if self._sealed is not None:
@@ -117,6 +121,8 @@ class ReadSet:
     async def _refresh(self, access: Access) -> bool:
         """Advance to this member's revision, or return False if a check no longer holds."""
         store = access.store
+        if self.is_latest(store):
+            return True
         revision, policy_revision = store.revision, store.policies.revision
         changes = await access.sliced(partial(self._changes, store, self._parts))
         if changes is None:

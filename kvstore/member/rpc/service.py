@@ -56,6 +56,7 @@ class Service(RpcMethods):
         self.authorizer, self.issuers = backend.authorizer, backend.authorizer.issuers
         self.types = handlers.checks.types
         self.gate = handlers.checks.gate
+        handlers.rollouts.control.objections = partial(handlers.document_edits.objections, self)
         self.lanes = handlers.scheduler.lanes
         self.sending = handlers.scheduler.sending
         self.health = handlers.health.health

@@ -30,8 +30,10 @@ _LAST_KEY: Final = b"\xff" * 64
 _SCALAR: Final = re.compile(
     rb"(?P<boolean>true|false)"
     rb"|(?P<number>-?(?:0|[1-9][0-9]{0,14})(?:\.[0-9]{1,15})?)"
-    rb"|(?P<text>(?!(?i:true|false|yes|no|on|off|null|[0-9.e+-]+)\Z)\w(?:[ ]?[\w./@+]|[:-]+[\w/])*)"
+    rb"|(?P<text>(?!(?i:true|false|yes|no|on|off|null|[0-9.e+-]+)\Z)(?!.*(?:[-:] |[-: ]\Z))"
+    rb"[\w/][ -&(-\[\]-~]*)"
 )
+"""Text is printable ASCII that needs no quoting, and that YAML reads as a string."""
 _SCALAR_BYTES_MAX: Final = 256
 
 

@@ -42,6 +42,9 @@ def use_ordinary_features(member: Member) -> None:
         client.policy_set(Policy(b"app/", keep_versions=2))
         db.put("app/k", "2", message="why")
         db.delete("app/k")
+        # Only a finalized cluster may log the conflict ranges of these checked writes.
+        db.apply("config/app/", {"port": 80}, patch=True)
+        db.put("config/app/port", "81")
         client.compact(db.put("app/k", "3"))
         client.role_grant_permission("team", PermissionType.READ, b"app/", b"app0")
         client.token_create("app", ["team"])

@@ -5,6 +5,7 @@ Without the header, as from etcd's clients, a write is always made as it is.
 """
 
 from collections.abc import Callable
+from functools import partial
 
 from kvstore import types as t
 from kvstore.errors import KvError
@@ -29,12 +30,10 @@ def write_checked(
         write = first.request_put or first.request_delete_range
     if not isinstance(write, t.PutRequest | t.DeleteRangeRequest):
         return plain(request, caller, reply)
-    if isinstance(write, t.PutRequest):
-        is_checked = service.gate.checks_put(write.key, write.value)
-    else:
-        is_checked = service.gate.checks_deletion((write.key,))
-    if not is_checked:
-        return plain(request, caller, reply)
+    gate, batch = service.gate, _batch_of(request)
+    decide = partial(gate.pass_all, batch.success[:1], caller)
+    if isinstance(request, t.PutRequest):
+        decide = partial(gate.pass_put, request.key, request.value, caller)
 
     def done(outcome: t.ChangeResponse | KvError) -> None:
         if isinstance(outcome, KvError):
@@ -46,8 +45,10 @@ def write_checked(
             (only,) = outcome.result.responses
             reply(only.response_put or only.response_delete_range)
 
-    service.change(t.ChangeRequest(batch=_batch_of(request)), caller, done)
-    return None
+    def checked() -> None:
+        service.change(t.ChangeRequest(batch=batch), caller, done)
+
+    return gate.write(decide, partial(plain, request), checked, reply)
 
 
 def _batch_of(request: _Write) -> t.BatchRequest:

@@ -2,30 +2,54 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.member.api.response import HttpResponse, Outcome, PendingCall, Reply
+from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.member.api.rest.type_warnings import with_warnings
 from kvstore.member.rpc.checks.type_check import WARNINGS_MAX
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
+from kvstore.types.batch import nested_operations
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 
 
-def checked_call(
+def gated_call(
     service: Service,
     txn: t.TxnRequest,
     caller: CallContext,
+    plain: tuple[Callable[[CallContext, Reply], Leave | None], Callable[[Any], HttpResponse]],
     finish: Callable[[t.TxnResponse], HttpResponse],
     *,
     force: bool,
 ) -> PendingCall:
-    """Prepare a checked transaction. ``finish`` builds the response, which gets the warnings."""
-    begin = partial(begin_checked, service, txn, caller, force=force)
-    return PendingCall(begin, lambda outcome: warned(finish(outcome.result), outcome))
+    """Prepare a write of one key, which goes through the engine if the gate requires that.
+
+    Args:
+        service: The service to call.
+        txn: The write as a transaction.
+        caller: The caller.
+        plain: Makes the write without the engine, and builds the response to that.
+        finish: Builds the response to the checked transaction, which then gets the warnings.
+        force: Whether to override the checks.
+    """
+    write, finish_plain = plain
+
+    def begin(reply: Reply) -> Leave | None:
+        operations = list(nested_operations([*txn.success, *txn.failure]))
+        decide = partial(service.gate.pass_all, operations, caller)
+        checked = partial(begin_checked, service, txn, caller, reply, force=force)
+        return service.gate.write(decide, write, checked, reply)
+
+    def finish_either(outcome: Outcome) -> HttpResponse:
+        if isinstance(outcome, t.ChangeResponse):
+            assert outcome.result is not None, "a batch has a result"
+            return warned(finish(outcome.result), outcome)
+        return finish_plain(outcome)
+
+    return PendingCall(begin, finish_either)
 
 
 def begin_checked(

@@ -20,7 +20,7 @@ from kvstore.member.api.response import (
     Reply,
 )
 from kvstore.member.api.rest.body_cache import BodyCache
-from kvstore.member.api.rest.checked_keys import begin_checked, checked_call, warned
+from kvstore.member.api.rest.checked_keys import begin_checked, gated_call, warned
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, READ_HEAD, rest_error
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.api.rest.modes import Mode
@@ -58,6 +58,7 @@ from kvstore.member.api.rest.serialize import (
     sliced,
 )
 from kvstore.member.api.rest.type_warnings import with_warnings
+from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
 from kvstore.member.rpc.context import CallContext, forward_errors
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
@@ -242,9 +243,8 @@ def put(
     if condition is None:
         return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
     finish = partial(_conditional_response, request)
-    if service.gate.checks_put(plain.key, request.body):
-        return checked_call(service, condition, caller, finish, force=force)
-    return PendingCall(partial(service.txn, condition, caller), finish)
+    unchecked = partial(service.txn, condition), finish
+    return gated_call(service, condition, caller, unchecked, finish, force=force)
 
 
 class _CheckedPut(PutResponse):
@@ -265,16 +265,23 @@ class ValueWrite:
         self._force = force
         check_body(request)
 
-    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
+    def begin(
+        self, body: bytes, caller: CallContext, reply: Reply, attempts: int = PLAIN_ATTEMPTS_MAX
+    ) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
-        if self._service.gate.checks_put(self.key, body):
+        # ``Gate.write``, inlined because every put comes here.
+        passed = self._service.gate.pass_put(self.key, body, caller) if attempts else None
+        if passed is None:
             txn = TxnRequest(success=[RequestOp(request_put=write)])
             begin_checked(self._service, txn, caller, reply, force=self._force)
             return None
-        return self._service.put(write, caller, partial(self._written, body, caller, reply))
+        written = partial(self._written, body, caller, reply, attempts)
+        return self._service.put(write, passed, written)
 
-    def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
+    def _written(
+        self, body: bytes, caller: CallContext, reply: Reply, attempts: int, outcome: Outcome
+    ) -> None:
         if not isinstance(outcome, KvError):
             previous = outcome.prev_kv
             # Only the previous value shows that a type marker may exist.
@@ -283,11 +290,23 @@ class ValueWrite:
             else:
                 reply(outcome)
         elif outcome == _DENIED:
-            # A caller that may write but not read does not learn whether the key existed.
-            then = forward_errors(partial(self._check_type, body, caller, reply), reply)
-            self._service.put(PutRequest(self.key, body, self._lease), caller, then)
+            self._write_blindly(body, caller, reply)
+        elif ErrorKind.STALE_CHECK.matches(outcome):
+            self.begin(body, caller, reply, attempts - 1)
         else:
             reply(outcome)
+
+    def _write_blindly(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+        """Put the key for a caller that may not read it, nor learn whether it existed."""
+        service, gate = self._service, self._service.gate
+        write = PutRequest(self.key, body, self._lease, prev_kv=True)
+        txn = TxnRequest(success=[RequestOp(request_put=write)])
+        gate.write(
+            partial(gate.pass_put, self.key, body, caller),
+            partial(service.put, PutRequest(self.key, body, self._lease)),
+            partial(begin_checked, service, txn, caller, reply, force=self._force),
+            forward_errors(partial(self._check_type, body, caller, reply), reply),
+        )
 
     def _check_type(
         self,
@@ -321,16 +340,12 @@ def delete(
     write = DeleteRangeRequest(key)
     operation = RequestOp(request_delete_range=write)
     condition = _condition(request, key, operation)
-    if service.gate.checks_deletion((key,)):
-        txn, finish = (
-            condition or TxnRequest(success=[operation]),
-            partial(_conditional_response, request),
-        )
-        return checked_call(service, txn, caller, finish, force=force)
+    finish = partial(_conditional_response, request)
     if condition is not None:
-        finish = partial(_conditional_response, request)
-        return PendingCall(partial(service.txn, condition, caller), finish)
-    return PendingCall(partial(service.delete_range, write, caller), _deleted)
+        unchecked = partial(service.txn, condition), finish
+        return gated_call(service, condition, caller, unchecked, finish, force=force)
+    plain = partial(service.delete_range, write), _deleted
+    return gated_call(service, TxnRequest(success=[operation]), caller, plain, finish, force=force)
 
 
 # --- Requests -------------------------------------------------------------------------------------

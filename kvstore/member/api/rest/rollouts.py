@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.changes.checks.empty_layers import marked_layers
+from kvstore.changes.checks.pipeline import absent_kinds
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Reply
@@ -312,6 +313,7 @@ class RestRollouts(Handlers):
         for change in rollout.changes:
             if change.key in hints:
                 change.hint, change.sets_hint = hints[change.key], True
+        rollout.guarded_kinds = absent_kinds(preview.notices)
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
         assert response.rollout is not None

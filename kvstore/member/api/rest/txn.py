@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
@@ -9,6 +10,7 @@ from msgspec import UNSET
 
 from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.response import Leave, Reply
 from kvstore.member.api.rest.bodies import Body, RejectedBodyError, problems_of
 from kvstore.member.api.rest.checked_keys import warned
 from kvstore.member.api.rest.fields import Bytes, Count, Maybe, bytes_of
@@ -22,6 +24,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.store.mvcc.validation import check_txn
 from kvstore.types import (
     BatchRequest,
+    ChangeResponse,
     Compare,
     CompareResult,
     CompareTarget,
@@ -137,19 +140,24 @@ class RestTxn(Handlers):
         deletes = [op.request_delete_range for op in (*txn.success, *txn.failure)]
         ranges = [each for each in deletes if each is not None and each.range_end]
         await check_deletions(service, ranges, query, caller)
-        if hints or service.gate.checks_any([*txn.success, *txn.failure]):
-            if not (hints or query.batch):
-                check_txn(txn, service.handlers.backend.config.max_txn_ops)
-            batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
-            change = await response_to(service.change, query.change(batch), caller)
-            return warned(
-                json_as_of(change.revision, _slices(change.result, change.revision)), change
+        batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
+        if not (hints or query.batch):
+            check_txn(txn, service.handlers.backend.config.max_txn_ops)
+
+        def write(_: object, caller: CallContext, reply: Reply) -> Leave | None:
+            operations = [*txn.success, *txn.failure]
+            return service.gate.write(
+                lambda: None if hints else service.gate.pass_all(operations, caller),
+                partial(service.batch, batch) if query.batch else partial(service.txn, txn),
+                partial(service.change, query.change(batch), caller, reply),
+                reply,
             )
-        if query.batch:
-            batch = BatchRequest(txn.compare, txn.success, txn.failure)
-            response = await response_to(service.batch, batch, caller)
-        else:
-            response = await response_to(service.txn, txn, caller)
+
+        response = await response_to(write, txn, caller)
+        if isinstance(response, ChangeResponse):
+            assert response.result is not None, "a batch has a result"
+            slices = _slices(response.result, response.revision)
+            return warned(json_as_of(response.revision, slices), response)
         revision = revision_of(response)
         branch = txn.success if response.succeeded else txn.failure
         puts = [op.request_put for op in branch if op.request_put is not None]

@@ -8,8 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.checks.table import REJECTING_KINDS
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.checks.changed_layers import ChangedLayers
+from kvstore.member.rpc.checks.dependencies import Dependencies
 from kvstore.member.rpc.checks.gate import Gate
 from kvstore.member.rpc.checks.layer_writes import LayerWrites
 from kvstore.member.rpc.checks.nested_keys import find_nested
@@ -65,6 +67,7 @@ class CheckHandlers:
         self._checker = checker
         self._tasks = tasks
         self._in_progress = RequestPool(CHECKS_MAX, "checks")
+        self._checked_readers = readers
         self.readers_under = readers.under
         self.types = types = TypeCheck(backend, checker, tasks)
         self._puts = PutCheck(backend, checker)
@@ -85,7 +88,9 @@ class CheckHandlers:
             MemberCheck(partial(find_nested, access)),
             MemberCheck(partial(find_secret_files, backend)),
         )
-        self.gate = Gate((*self._masking, *self._building, *self._quick))
+        self.gate = Gate(
+            lambda: backend.applier.machine, (*self._masking, *self._building, *self._quick)
+        )
 
     def check(
         self, request: t.CheckRequest, caller: CallContext, reply: Reply[t.CheckResponse]
@@ -165,14 +170,43 @@ class CheckHandlers:
     async def _check(
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
     ) -> t.CheckResponse:
-        response = t.CheckResponse(self._backend.header())
         written = [put.key for put in request.puts]
         readers = await self.readers_under(request.common_prefix, written)
-        if not request.is_planned:
-            response.hints = await self._boolean_hints(request, readers, identity)
-            request = replace(request, hints=[*request.hints, *response.hints])
-        writes = self._writes(request, readers, caller, identity)
-        response.findings, response.retyped = writes.findings, writes.retyped
+        hints = [] if request.is_planned else await self._boolean_hints(request, readers, identity)
+        hinted = replace(request, hints=[*request.hints, *hints])
+        writes = self._writes(hinted, readers, caller, identity)
+        response = await self._findings(writes)
+        response.hints = hints
+        if caller.reads is not None:
+            # The read set must not refer to itself through the caller.
+            again = partial(
+                self._holds_for, hinted, replace(caller, reads=None), identity, response
+            )
+            await Dependencies(self._access, self._checked_readers, writes, again).add_to(
+                caller.reads
+            )
+        return response
+
+    async def _holds_for(
+        self,
+        request: t.CheckRequest,
+        caller: CallContext,
+        identity: Identity,
+        earlier: t.CheckResponse,
+        readers: list[t.ConfigReader],
+    ) -> bool:
+        """Check some readers again. A kind of finding that did not reject the change never does."""
+        later = await self._findings(self._writes(request, readers, caller, identity))
+        new_kinds = {each.kind for each in later.findings} - {it.kind for it in earlier.findings}
+        return (
+            new_kinds.isdisjoint(REJECTING_KINDS)
+            and (earlier.is_unfinished or not later.is_unfinished)
+            and all(each in earlier.retyped for each in later.retyped)
+        )
+
+    async def _findings(self, writes: Writes) -> t.CheckResponse:
+        request, caller = writes.request, writes.caller
+        response = t.CheckResponse(self._backend.header(), writes.findings, retyped=writes.retyped)
         for check in self._masking:
             writes.findings.extend(await check.run(writes))
         if request.masking_only:

@@ -2,13 +2,16 @@
 
 from collections.abc import Collection
 
-from kvstore.changes.layout import TOP_FOLDERS
+from kvstore.changes.layout import TOP_FOLDERS, layouts_of
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.nested_keys import is_nested
+from kvstore.member.rpc.checks.nested_keys import is_nested, parents_of
 from kvstore.member.rpc.checks.same_type import is_plain_update, may_lose_type
+from kvstore.member.rpc.checks.writes import GateReads
+from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.readers.checked import CheckedReaders
-from kvstore.member.rpc.readers.layout import stored_layouts
+from kvstore.member.rpc.readers.layout import has_keys_under
+from kvstore.store.mvcc.footprint import Detail
 
 
 class LayerWrites:
@@ -28,32 +31,42 @@ class LayerWrites:
         self._applier = backend.applier
         self._readers = readers
 
-    def applies_to_put(self, key: bytes, value: bytes) -> bool:
+    def applies_to_put(self, key: bytes, value: bytes, reads: GateReads) -> bool:
         """Return whether a put needs the checks."""
         is_read = self._readers.may_be_read(key)
         if not (is_read or key.startswith(TOP_FOLDERS)):
             return False
         store = self._applier.machine.store
         if (record := store.get(key)) is None:
-            return is_read or self._is_override(key) or self._is_nested(key)
+            return is_read or self._is_override(key, reads) or self._is_nested(key, reads)
+        is_override = self._is_override(key, reads)
+        reads.append((Detail.TYPES if is_read or is_override else Detail.NAMES, key, b""))
         if is_read:
             return not is_plain_update(key, record.value, value)
-        is_risky = may_lose_type(record.value, value) or is_placeholder(record.value)
-        return is_risky and self._is_override(key)
+        return is_override and (may_lose_type(record.value, value) or is_placeholder(record.value))
 
-    def applies_to_deletion(self, deleted: Collection[bytes]) -> bool:
+    def applies_to_deletion(self, deleted: Collection[bytes], reads: GateReads) -> bool:
         """Return whether deleting some keys needs the checks."""
-        store = self._applier.machine.store
-        return any(
-            (self._readers.may_be_read(key) or self._is_override(key))
-            and store.get(key) is not None
-            for key in deleted
-        )
+        for key in deleted:
+            if self._readers.may_be_read(key) or self._is_override(key, reads):
+                if self._applier.machine.store.get(key) is not None:
+                    return True
+                reads.append((Detail.NAMES, key, b""))
+        return False
 
-    def _is_override(self, key: bytes) -> bool:
-        lists = stored_layouts(self._applier.machine.store, key)
-        return any(not key.startswith(layers[0]) for layers in lists)
+    def _is_override(self, key: bytes, reads: GateReads) -> bool:
+        for first, *_ in layouts_of(key):
+            if not key.startswith(first):
+                if has_keys_under(self._applier.machine.store, first):
+                    return True
+                reads.append((Detail.NAMES, *range_of(first)))
+        return False
 
-    def _is_nested(self, key: bytes) -> bool:
-        store = self._applier.machine.store
-        return any(is_nested(store, layers[0], key) for layers in stored_layouts(store, key))
+    def _is_nested(self, key: bytes, reads: GateReads) -> bool:
+        for first, *_ in layouts_of(key):
+            if key.startswith(first):
+                reads += [(Detail.NAMES, each, b"") for each in parents_of(first, key)]
+                reads.append((Detail.NAMES, *range_of(key + b"/")))
+                if is_nested(self._applier.machine.store, first, key):
+                    return True
+        return False

@@ -32,7 +32,7 @@ _PAGE_KEYS: Final = 64
 
 def is_nested(store: Store, layer: bytes, key: bytes) -> bool:
     """Return whether a layer has a key above or below another. This is a hot path."""
-    if any(store.get(each) is not None for each in _parents(layer, key, "")):
+    if any(store.get(each) is not None for each in parents_of(layer, key)):
         return True
     return store.count_keys(key + b"/", prefix_end(key + b"/")) > 0
 
@@ -63,7 +63,7 @@ async def _has_hints(access: SystemAccess, layer: bytes) -> bool:
     return False
 
 
-def _parents(layer: bytes, key: bytes, hint: str) -> Iterator[bytes]:
+def parents_of(layer: bytes, key: bytes, hint: str = "") -> Iterator[bytes]:
     """Yield the keys of the levels above a key. A hint marks the slashes that are in a name."""
     names = Hint.decode(hint).names(key[len(layer) :])[:-1][:DEPTH_MAX]
     return (layer + each for each in accumulate(names, lambda path, name: path + b"/" + name))
@@ -109,7 +109,7 @@ class _Nesting:
         return pairs
 
     def _parents(self, layer: bytes, key: bytes) -> Iterator[bytes]:
-        return _parents(layer, key, self._hints.get(key, current_hint(self._store, key)))
+        return parents_of(layer, key, self._hints.get(key, current_hint(self._store, key)))
 
     def _stored_below(self, key: bytes) -> Iterator[bytes]:
         start, end = key + b"/", prefix_end(key + b"/")

@@ -2,18 +2,22 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.dependencies import detail_of
 from kvstore.member.rpc.prefix_reads import chunks, policies_of, range_of
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.records.rollouts import REPORTS, overlaps, report_in
 from kvstore.schemas.checker import Checker
 from kvstore.schemas.missing import already_missing
 from kvstore.schemas.scope import PrefixValues
 from kvstore.store.auth.delegation import policy_admins
+from kvstore.store.mvcc.footprint import Footprint
 from kvstore.store.mvcc.keyrange import KeyRanges, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
 
@@ -71,6 +75,7 @@ class SpanningCheck:
         hints: The hints that the puts set.
         revision: The revision, or 0 for the current one.
         may_quote: Returns whether a violation may quote a key of another layer.
+        lists: The layers of the running instances, if they were just listed.
     """
 
     def __init__(
@@ -84,12 +89,14 @@ class SpanningCheck:
         hints: Mapping[bytes, str] | None = None,
         revision: int = 0,
         may_quote: Callable[[bytes], bool] = lambda _: True,
+        lists: Sequence[Layers] = (),
     ) -> None:
         self._backend = backend
         self._checker = checker
         self._client = client
         self._puts = puts
         self._deletes = deletes
+        self._new_hints = hints
         self._hints = dict(hints or {})
         self._deleted = KeyRanges()
         for delete in deletes:
@@ -98,6 +105,7 @@ class SpanningCheck:
         self._may_quote = may_quote
         self._values: dict[bytes, dict[bytes, bytes] | None] = {}
         self._results: dict[Hashable, list[t.Violation]] = {}
+        self._lists = list(lists)
 
     async def of_layers(
         self, layers: Layers, proposed: t.Policy | None = None
@@ -126,17 +134,18 @@ class SpanningCheck:
         return violations
 
     async def of_writes(
-        self, readers: Callable[[], Awaitable[list[t.ConfigReader]]]
+        self, readers: Callable[[], Awaitable[list[t.ConfigReader]]], changed: Sequence[bytes] = ()
     ) -> WriteViolations:
         """Return the violations under the written keys' policies, and new ones in other layers.
 
         ``readers`` lists the readers of the written keys, whose other layers may supply a property.
+        With ``changed``, only the instances that read one of those keys are checked.
         """
         if not any(policy.schema for policy in self._backend.machine.policies):
             return WriteViolations([], [])
         ranges = [(put.key, b"") for put in self._puts]
         own = self._policies(ranges + [(each.key, each.range_end) for each in self._deletes])
-        lists = await reported_layers(self._backend)
+        lists = self._lists = self._lists or await reported_layers(self._backend)
         before = SpanningCheck(
             self._backend,
             self._checker,
@@ -159,11 +168,43 @@ class SpanningCheck:
                 await add(policy, after, await before.of_unread_keys(policy, lists))
         written = {each for each in set().union(*lists) if self._is_written(each)}
         for layers in lists:
+            if changed and not any(key.startswith(layers) for key in changed):
+                continue
             for policy in self._policies(map(range_of, layers)) if written & set(layers) else ():
                 if after := await self.of_policy(policy, layers):
                     old = await before.of_policy(policy, layers)
                     await add(policy, [it for it in after if policy in own or it not in old], old)
         return WriteViolations(distinct(rejecting), distinct(lacked))
+
+    def add_reads(
+        self,
+        reads: ReadSet,
+        readers: Callable[[], Awaitable[list[t.ConfigReader]]],
+        known: list[t.Violation],
+    ) -> None:
+        """Add the prefixes that ``of_writes`` has read, where it found the ``known`` violations."""
+        others = Footprint()
+        for prefix in sorted(self._values):
+            footprint = reads.footprint if self._is_written(prefix) else others
+            footprint.add_prefix(detail_of(self._backend, prefix), prefix)
+        again = partial(
+            SpanningCheck,
+            self._backend,
+            self._checker,
+            self._client,
+            puts=self._puts,
+            deletes=self._deletes,
+            hints=self._new_hints,
+            may_quote=self._may_quote,
+            lists=self._lists,
+        )
+
+        async def recheck(keys: list[bytes]) -> bool:
+            violations = await again().of_writes(readers, keys)
+            return all(each in known for each in violations.rejecting)
+
+        if any(others):
+            reads.add_part(others, recheck)
 
     async def has_keys(self, prefix: bytes) -> bool:
         """Return whether a prefix has any key after the writes."""

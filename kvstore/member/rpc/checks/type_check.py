@@ -15,12 +15,15 @@ from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.dependencies import area_of
 from kvstore.member.rpc.checks.stored_files import StoredFiles
-from kvstore.member.rpc.checks.writes import Writes, findings_of
+from kvstore.member.rpc.checks.writes import GateReads, Writes, findings_of
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.store.mvcc.footprint import Detail
 from kvstore.store.mvcc.value_types import current_hint, current_type
 
 WARNINGS_MAX: Final = 5
@@ -62,18 +65,22 @@ class TypeCheck:
         self._checker = checker
         self._tasks = tasks
 
-    def applies_to_put(self, key: bytes, value: bytes) -> bool:
+    def applies_to_put(self, key: bytes, value: bytes, reads: GateReads) -> bool:
         """Accept a whole file, and a key that has or gets a hint."""
         store = self._applier.machine.store
         if key[-1:] == b"/":
             return True
         if key in store.hints and (current_hint(store, key) or current_type(store, key)):
             return True
-        return value in BOOLEANS and bool(self.boolean_hint(key))
+        if value not in BOOLEANS:
+            return False
+        if store.get(key) is None and (area := area_of(key)):
+            reads.append((Detail.HINTS, *range_of(area)))
+        return bool(self.boolean_hint(key))
 
-    def applies_to_deletion(self, keys: Collection[bytes]) -> bool:
+    def applies_to_deletion(self, keys: Collection[bytes], reads: GateReads) -> bool:
         """Accept the keys whose puts it checks."""
-        return any(self.applies_to_put(key, b"") for key in keys)
+        return any(self.applies_to_put(key, b"", reads) for key in keys)
 
     async def run(self, writes: Writes) -> list[t.Notice]:
         """Find the plain puts that do not fit. The planner has checked the types of a plan.

@@ -11,6 +11,9 @@ from kvstore.store.auth.ranges import Coverage
 from kvstore.util.quoting import escape_text
 lazy from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 
+type GateReads = list[tuple[int, bytes, bytes]]
+"""The ranges on which the gate's decision depends, each with its ``Detail``."""
+
 
 class Writes(NamedTuple):
     """An authorized request to check some writes.
@@ -61,7 +64,8 @@ class MemberCheck(NamedTuple):
     """One question about writes.
 
     A plain write of one key is checked only if some check applies to it. These two decide that from
-    the member's memory, on a hot path.
+    the member's memory, on a hot path. Each adds what it has read to its last argument, except for
+    the definitions and the hints of the written keys.
 
     Attributes:
         run: Returns the findings.
@@ -70,8 +74,8 @@ class MemberCheck(NamedTuple):
     """
 
     run: Callable[[Writes], Awaitable[list[t.Notice]]]
-    applies_to_put: Callable[[bytes, bytes], bool] | None = None
-    applies_to_deletion: Callable[[Collection[bytes]], bool] | None = None
+    applies_to_put: Callable[[bytes, bytes, GateReads], bool] | None = None
+    applies_to_deletion: Callable[[Collection[bytes], GateReads], bool] | None = None
 
 
 def findings_of(texts: Sequence[str], kind: str = t.NoticeKind.READER) -> list[t.Notice]:

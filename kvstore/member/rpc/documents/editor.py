@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from kvstore import types as t
 from kvstore.changes import engine, planned, writer  # noqa: F401 - a quick step must not import them
+from kvstore.changes.checks.pipeline import objections
 from kvstore.changes.errors import contended
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing
@@ -17,6 +18,7 @@ from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.planning.described import document_changes
+from kvstore.member.rpc.checks.dependencies import area_of
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.documents.host import MemberHost, MemberParts
@@ -28,6 +30,7 @@ from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.schemas.workers import Workers
 from kvstore.store.auth.identity import Identity
+from kvstore.types.batch import nested_operations
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8
@@ -64,6 +67,7 @@ class DocumentEditor:
         self._pending = RequestPool(PENDING_MAX, "document requests")
         self._running = asyncio.Semaphore(RUNNING_MAX)
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._batch_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
         self._own_locks: WeakValueDictionary[tuple[str, bytes], asyncio.Lock]
         self._own_locks = WeakValueDictionary()
         self._own_turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
@@ -108,6 +112,13 @@ class DocumentEditor:
         response.header = self._access.backend.header(response.revision)
         return response
 
+    async def objections(
+        self, rpc: object, batch: t.BatchRequest, caller: CallContext, identity: Identity
+    ) -> list[t.Notice]:
+        """Check a rollout's writes, and add what that reads to the caller's read set."""
+        host = MemberHost(self._parts, rpc, caller, identity)
+        return await drive(self._workers, caller.address, partial(objections, host, batch))
+
     async def _run[T](
         self,
         rpc: object,
@@ -120,19 +131,31 @@ class DocumentEditor:
         is_parsed = request.document is not None or request.keys is not None
         needed = t.PrefixStateRequest(prefix)
         identity = await self._access.admit_current(needed if is_parsed else request, caller)
-        host = MemberHost(self._parts, rpc, caller, identity, is_revert=bool(request.revert))
+        turn = AsyncExitStack()
+        # A batch waits for others only after a conflict, which most never have.
+        take_turn = partial(self._take_turn, turn, request.batch) if request.batch else None
+        host = MemberHost(
+            self._parts, rpc, caller, identity, is_revert=bool(request.revert), take_turn=take_turn
+        )
 
         async def work() -> T:
             return convert(await engine.run(host, request))
 
-        # A batch reads no prefix, and conflicts with nothing.
-        async with nullcontext() if request.batch else self._exclusive(prefix, identity):
+        async with turn if request.batch else self._exclusive(prefix, identity):
             if not host.has_time():
                 raise contended()
+            host.begin()
             past = request.revert
             if is_parsed or (past and (past.revision or past.time)):
                 await host.prefetch(prefix, past)
             return await drive(self._workers, caller.address, work, lambda: host.is_quick)
+
+    async def _take_turn(self, turn: AsyncExitStack, batch: t.BatchRequest) -> None:
+        """Wait for the other batches in the same folder that have had a conflict."""
+        operations = nested_operations([*batch.success, *batch.failure])
+        writes = filter(None, (it.request_put or it.request_delete_range for it in operations))
+        area = next((area_of(each.key) for each in writes), b"")
+        await turn.enter_async_context(self._batch_locks.setdefault(area, asyncio.Lock()))
 
     @asynccontextmanager
     async def _exclusive(self, prefix: bytes, identity: Identity) -> AsyncIterator[None]:

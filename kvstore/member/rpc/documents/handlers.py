@@ -11,6 +11,7 @@ from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.workers import Workers
+from kvstore.store.auth.identity import Identity
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.documents.editor import DocumentEditor, StoredText
@@ -55,6 +56,12 @@ class DocumentHandlers:
     ) -> None:
         """Plan, check and commit a change."""
         self._tasks.start(self._run(lambda editor: editor.change(rpc, request, caller)), reply)
+
+    async def objections(
+        self, rpc: object, batch: t.BatchRequest, caller: CallContext, identity: Identity
+    ) -> list[t.Notice]:
+        """Check a rollout's writes against the readers and the routes."""
+        return await self._run(lambda editor: editor.objections(rpc, batch, caller, identity))
 
     def stored_text(
         self,

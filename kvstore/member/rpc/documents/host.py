@@ -1,7 +1,7 @@
 """A member as the host of the engine, for one request."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -20,8 +20,11 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.documents.recording import narrow, record
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
+from kvstore.member.rpc.prefix_reads import range_of
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.report_index import ReportIndex
@@ -34,6 +37,7 @@ from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import GATEWAY, GATEWAYS, ISSUERS, SERVICES
 from kvstore.types.rows import Rpc
 from kvstore.util.cycles import copy_of
@@ -66,6 +70,7 @@ class MemberHost:
     Args:
         rpc: The service through which it makes calls.
         is_revert: Whether the request reads past keys, which a document's limits do not bound.
+        take_turn: Waits for this member's other changes that have had a conflict there.
 
     Attributes:
         is_quick: Whether the engine's next step takes only microseconds. That holds for a revert
@@ -82,6 +87,7 @@ class MemberHost:
         identity: Identity,
         *,
         is_revert: bool = False,
+        take_turn: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._parts = parts
         self._backend = backend = parts.access.backend
@@ -93,9 +99,45 @@ class MemberHost:
         self._writable = write_coverage(backend.machine.auth, identity)
         self._deadline = backend.deadline(caller)
         self._prefetched: list[tuple[t.Record, Any]] = []
+        self._take_turn = take_turn
+        self._has_written = False
+        self.arrival_revision: int = parts.access.store.revision
         self.is_quick = False
         self.has_message = bool(caller.message)
         self.is_emergency = caller.emergency
+
+    def begin(self) -> None:
+        """Begin an attempt, whose write is guarded by all that it reads from now on."""
+        self._caller = replace(self._caller, reads=ReadSet.begin(self._backend.machine))
+        self._has_written = False
+
+    async def restart(self) -> None:
+        """Begin another attempt after a conflict."""
+        await on_loop(self._restart)
+
+    async def _restart(self) -> None:
+        take_turn, self._take_turn = self._take_turn, None
+        if take_turn is not None:
+            await take_turn()
+        self._prefetched.clear()
+        self.is_quick = False
+        self.begin()
+
+    async def is_settled(self) -> bool:
+        """Return whether this attempt has sent its write, or what it has read is unchanged."""
+        reads, access = self._caller.reads, self._parts.access
+        if reads is None or self._has_written or reads.is_latest(access.store):
+            return True
+        return await on_loop(partial(reads.is_unchanged, access))
+
+    def depend_only_on(self, keys: Iterable[bytes]) -> None:
+        """Let the other keys that were read so far change their values, but not their types."""
+        if self._caller.reads is not None:
+            narrow(self._caller.reads, keys)
+
+    def _record(self, request: t.Record) -> None:
+        if self._caller.reads is not None:
+            record(self._caller.reads, request)
 
     async def prefetch(self, prefix: bytes, revert: t.RevertSource | None) -> None:
         """Make a plan's first reads on the loop, which saves a trip to the thread for each.
@@ -130,17 +172,31 @@ class MemberHost:
         request: RequestT,
         /,
         *,
-        idempotent: bool = False,  # noqa: ARG002 - a member never repeats its own calls
+        idempotent: bool = False,
     ) -> ResponseT:
-        """Call one of the member's handlers."""
+        """Call one of the member's handlers. The engine's only idempotent writes are probes."""
         response: ResponseT
+        if not (idempotent or row.is_read):
+            self._has_written = True
+            response = await on_loop(partial(self._write, row.method, request))
+            return response
+        self._record(request)
         if self._prefetched and self._prefetched[0][0] == request:
             _, response = self._prefetched.pop(0)
         else:
-            # Any other call may take a while, or be a write.
+            # Any other call may take a while.
             self._prefetched.clear()
             response = await on_loop(partial(self._forward, row.method, request))
         return response
+
+    async def _write(self, method: str, request: t.Record) -> Any:
+        write, reads = partial(self._forward, method, request), self._caller.reads
+        if isinstance(request, t.RolloutStartRequest):
+            # A rollout is checked again when it commits.
+            self._caller, reads = replace(self._caller, reads=None), None
+        if reads is None:
+            return await write()
+        return await reads.commit(self._parts.access, write, self.has_time)
 
     async def _forward(self, method: str, request: t.Record) -> Any:
         """Make a call for the engine. No step is quick after an error, or another read of keys."""
@@ -223,6 +279,7 @@ class MemberHost:
 
     async def readers(self, prefix: bytes) -> Sequence[t.ConfigReader]:
         """List what the keys under a prefix are checked for, whatever the caller's permissions."""
+        self._record(t.RangeRequest(*range_of(DEFINITIONS)))
         readers = await on_loop(partial(self._parts.readers.under, prefix))
         self.is_quick &= len(readers) <= QUICK_ITEMS_MAX
         return readers
@@ -230,6 +287,7 @@ class MemberHost:
     async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
         """Read the first keys of a layer, whatever the caller's permissions."""
         request = t.RangeRequest(layer, prefix_end(layer), count)
+        self._record(request)
         page = await on_loop(partial(self._parts.access.read, request))
         self.is_quick &= _is_short(page)
         return page
@@ -263,6 +321,7 @@ class MemberHost:
     async def read_unauthorized(self, prefix: bytes) -> dict[bytes, bytes]:
         """Return a prefix's keys, whatever the caller's permissions."""
         request = t.RangeRequest(prefix, prefix_end(prefix))
+        self._record(request)
         stored = await on_loop(partial(self._parts.access.read, request))
         return {each.key: each.value for each in stored.kvs}
 

@@ -1,17 +1,18 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
-from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.handlers import CheckHandlers
 from kvstore.member.rpc.checks.respelled_secrets import check_stored_spellings
 from kvstore.member.rpc.checks.secret_files import secret_policy_warnings
@@ -20,13 +21,16 @@ from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, re
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
 from kvstore.member.rpc.policy.delegated import takeover_warnings
+from kvstore.member.rpc.policy.dependencies import add_secret_reads, add_value_reads
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
 from kvstore.member.rpc.policy.stored_losses import policies_after
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.prefix_reads import chunks, range_of
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.records.rollouts import overlaps
+from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import (
     VIOLATIONS_MAX,
@@ -44,6 +48,7 @@ from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.delegation import ACCEPT_EVERYTHING
 from kvstore.store.auth.store import AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
+from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.prefixes import GATEWAY, GATEWAYS, SERVICES
 
@@ -53,6 +58,8 @@ SCANS_MAX: Final = 64
 """The maximum number of such calls in progress."""
 CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
+CONTENDED_SECONDS_MAX: Final = 5.0
+"""How long a policy change keeps checking the values that are written while it commits."""
 
 _LEASED_PREFIXES: Final = (SERVICES, GATEWAYS)
 
@@ -61,9 +68,10 @@ class PolicyHandlers:
     """Handlers for the Policies service, which is an extension to etcd's API."""
 
     def __init__(
-        self, backend: Backend, checker: Checker, tasks: Tasks, checks: CheckHandlers
+        self, access: SystemAccess, checker: Checker, tasks: Tasks, checks: CheckHandlers
     ) -> None:
-        self._backend = backend
+        self._system = access
+        self._backend = backend = access.backend
         self._checks = checks
         self._checker = checker
         self._tasks = tasks
@@ -160,6 +168,8 @@ class PolicyHandlers:
             )
             readers = partial(self._checks.readers_under, request.common_prefix)
             spanning, lacked = await check.of_writes(readers)
+            if caller.reads is not None:
+                check.add_reads(caller.reads, readers, spanning)
             violations += [each for each in spanning if self._may_see(access, each)]
             if not violations:
                 # On its own, a valid file fails only for what the stored file lacked too.
@@ -181,6 +191,8 @@ class PolicyHandlers:
     ) -> t.PolicySetResponse:
         client = (identity.user, caller.address)
         for _ in range(CHANGE_ATTEMPTS_MAX):
+            # With force, no stored value can reject the change.
+            reads = None if request.force else ReadSet.begin(self._backend.machine)
             response = await self._proposer.preview(request, identity)
             await self._check_rollout_rules(response.policy, response.previous)
             neighbors = []
@@ -207,11 +219,19 @@ class PolicyHandlers:
                 if violations and not request.force:
                     advice = "; fix them, or force the policy"
                     raise ViolationError(violations, "existing values violate the policy: ", advice)
-                committed = await self._proposer.commit(request, checked, caller, identity)
+                if reads is not None and _turns_secret(request, response):
+                    await add_secret_reads(reads, request, self._checks.readers_under)
+                if reads is not None and checked is not None:
+                    violations_of = partial(self._violations_of, checked, client)
+                    add_value_reads(reads, self._backend, checked, violations_of)
+                commit = partial(
+                    self._proposer.commit, request, checked, replace(caller, reads=reads), identity
+                )
+                committed = await (commit() if reads is None else self._guarded(reads, commit))
                 if committed is None:
                     continue
                 response = committed
-                if checked is not None and self._backend.machine.store.revision > scanned:
+                if checked and not reads and self._backend.machine.store.revision > scanned:
                     # Writes during the scan were validated against the previous policy.
                     with suppress(KvError):
                         late = await self._existing_violations(checked, scanned, client)
@@ -221,6 +241,24 @@ class PolicyHandlers:
             response.more = len(violations) > VIOLATIONS_MAX
             return response
         raise ErrorKind.POLICY_CHANGED.error()
+
+    async def _guarded(
+        self, reads: ReadSet, commit: Callable[[], Awaitable[t.PolicySetResponse | None]]
+    ) -> t.PolicySetResponse | None:
+        """Commit a change unless the stored values now reject it, and otherwise return None."""
+        loop = self._backend.loop
+        deadline = loop.time() + CONTENDED_SECONDS_MAX
+        try:
+            return await reads.commit(self._system, commit, lambda: loop.time() < deadline)
+        except KvError as error:
+            if not ErrorKind.STALE_CHECK.matches(error):
+                raise
+        if loop.time() >= deadline:
+            raise ErrorKind.CONTENDED.detailed(
+                "the policy was not set, because its keys change faster than they can be checked; "
+                "retry, or force the policy, which lists the values that violate it afterward"
+            )
+        return None
 
     async def _review(
         self, policy: t.Policy, caller: CallContext, identity: Identity
@@ -348,21 +386,33 @@ class PolicyHandlers:
         """Validate the values that a policy would govern, if they changed after a revision."""
         violations: list[t.Violation] = []
         table = policies_after(self._backend.machine.policies, policy.prefix, policy)
-        # Unlike a schema, these rules also reach the keys of nested schemas.
-        reaches_nested = bool(policy.format or policy.check_formats)
         async for records in chunks(self._backend, policy.prefix):
-            values = [
-                Value(rules, each.key, each.value, self._backend.machine.store.hints.of(each))
-                for each in records
-                if each.mod_revision > after
-                and (rules := table.rules(each.key)) is not None
-                and checks_values(rules)
-                and (reaches_nested or len(rules.prefix) <= len(policy.prefix))
-            ]
-            violations += await self._checker.check_values(client, values)
+            later = [each for each in records if each.mod_revision > after]
+            violations += await self._violations_of(policy, client, later, table)
             if len(violations) > VIOLATIONS_MAX:
                 break
         return violations
+
+    async def _violations_of(
+        self,
+        policy: t.Policy,
+        client: Hashable,
+        records: list[t.KeyValue],
+        table: PolicyTable | None = None,
+    ) -> list[t.Violation]:
+        """Validate stored values. ``table`` has the policies after the change."""
+        machine = self._backend.machine
+        table = table or policies_after(machine.policies, policy.prefix, policy)
+        # Unlike a schema, these rules also reach the keys of nested schemas.
+        reaches_nested = bool(policy.format or policy.check_formats)
+        values = [
+            Value(rules, each.key, each.value, machine.store.hints.of(each))
+            for each in records
+            if (rules := table.rules(each.key)) is not None
+            and checks_values(rules)
+            and (reaches_nested or len(rules.prefix) <= len(policy.prefix))
+        ]
+        return await self._checker.check_values(client, values)
 
     def _scan(
         self,

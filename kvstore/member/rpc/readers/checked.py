@@ -54,6 +54,17 @@ class CheckedReaders:
             readers += await self._access.sliced(layout)
         return readers
 
+    async def host_folders(self, prefix: bytes) -> list[bytes]:
+        """List the folders in which a new host's layer would add a reader of a prefix."""
+        definitions = (await self._definitions.under(prefix)).values()
+        shared = (
+            each
+            for each in definitions
+            if each.has_host_layers and overlaps(prefix, each.layers_on(""))
+        )
+        layers = {layer for each in shared for layer in each.layers if HOST in layer}
+        return sorted({layer.partition(HOST)[0].encode() for layer in layers})
+
     def _of(
         self,
         definitions: Mapping[str, Definition],

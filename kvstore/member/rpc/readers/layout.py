@@ -5,7 +5,7 @@ If ``config/shop/`` has keys, then it, ``config/shop-local/`` and ``secrets/shop
 
 from collections.abc import Iterator
 
-from kvstore.changes.layout import TOP_FOLDERS, layouts_of
+from kvstore.changes.layout import TOP_FOLDERS
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 
@@ -13,11 +13,6 @@ from kvstore.store.mvcc.store import Store
 def has_keys_under(store: Store, prefix: bytes) -> bool:
     """Return whether any key starts with a prefix."""
     return store.count_keys(prefix, prefix_end(prefix)) > 0
-
-
-def stored_layouts(store: Store, key: bytes) -> list[tuple[bytes, bytes, bytes]]:
-    """Return the lists of layers that a key is in, if their first layer has keys."""
-    return [layers for layers in layouts_of(key) if has_keys_under(store, layers[0])]
 
 
 def folders_under(store: Store, parent: bytes, prefix: bytes) -> Iterator[bytes]:

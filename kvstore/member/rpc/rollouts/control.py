@@ -8,6 +8,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.changes.checks.pipeline import absent_kinds
+from kvstore.changes.checks.table import ROLLOUT_KINDS
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
@@ -17,6 +19,7 @@ from kvstore.member.rpc.ownership.limits import check_new_rollout
 from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError
 from kvstore.member.rpc.policy.write_guard import values_to_validate
+from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.records.rollouts import (
     CHECKS,
@@ -40,6 +43,7 @@ from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.rollouts import messages
 from kvstore.schemas.checker import ViolationError
+from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES
 from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind
@@ -65,7 +69,12 @@ class RolloutControl:
     """Changes rollouts for callers who may write the keys that they change.
 
     Every coroutine raises ``KvError`` if it fails.
+
+    Attributes:
+        objections: Runs the engine's checks of readers and routes. The ``Service`` sets it.
     """
+
+    objections: Callable[[t.BatchRequest, CallContext, Identity], Awaitable[list[t.Notice]]]
 
     def __init__(
         self,
@@ -154,6 +163,7 @@ class RolloutControl:
         if request.dry_run:
             preview = replace(rollout, changes=[], author=None)
             return t.RolloutStartResponse(backend.header(), preview, warnings)
+        rollout.guarded_kinds = await self._guarded_kinds(given, plain, caller, identity)
         audit = partial(self._audit, rollout, identity.name, caller.address)
         txn = transactions.start(rollout, revision)
         await _yield_if_large(rollout.changes)
@@ -428,14 +438,18 @@ class RolloutControl:
         changes = transactions.with_candidates(self._access.store, rollout.changes)
         await _yield_if_large(changes)
         plain = transactions.plain(changes)
-        caller = replace(caller, message=rollout.message, commit=rollout.commit)
+        reads = ReadSet.begin(self._access.backend.machine)
+        caller = replace(caller, message=rollout.message, commit=rollout.commit, reads=reads)
         caller = await self._with_hints(caller, changes, plain)
         # Policies and other keys may have changed since the start.
         await self._check_policies(changes, plain, caller)
         await self._check_ownership(plain, caller, identity)
+        if rollout.guarded_kinds:
+            batch = t.BatchRequest(success=plain.success, hints=transactions.hints_of(changes))
+            _check_findings(rollout, await self.objections(batch, caller, identity))
         if rollout.by_leader:
             attributed = CallContext(
-                message=caller.message, commit=caller.commit, hints=caller.hints
+                message=caller.message, commit=caller.commit, hints=caller.hints, reads=reads
             )
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
@@ -445,7 +459,37 @@ class RolloutControl:
         txn.success += await history.additions(self._access, stored, result)
         user = rollout.user if rollout.by_leader else identity.name
         audit = partial(self._audit, result, user, caller.address)
-        return await self._write(txn, caller, identity, audit)
+        write = partial(self._write, txn, caller, identity, audit)
+        if reads is None:
+            return await write()
+        loop, deadline = self._access.backend.loop, self._access.backend.deadline(caller)
+        try:
+            return await reads.commit(self._access, write, lambda: loop.time() < deadline)
+        except KvError as error:
+            if ErrorKind.STALE_CHECK.matches(error):
+                return False
+            raise
+
+    async def _guarded_kinds(
+        self, given: t.Rollout, txn: t.TxnRequest, caller: CallContext, identity: Identity
+    ) -> list[str]:
+        """Return the kinds of finding that prevent a new rollout's commit.
+
+        A client that has checked the change names them. Otherwise, those that it has now count as
+        forced.
+        """
+        if self._access.backend.machine.state_format < FORMAT_WITH_CONFLICT_RANGES:
+            return []
+        if given.guarded_kinds:
+            return [str(kind) for kind in ROLLOUT_KINDS if kind in given.guarded_kinds]
+        batch = t.BatchRequest(success=txn.success, hints=transactions.hints_of(given.changes))
+        try:
+            return absent_kinds(await self.objections(batch, caller, identity))
+        except KvError as error:
+            # A repair must start even under load. Its commit then accepts no finding.
+            if ErrorKind.CHECK_TIMED_OUT.matches(error):
+                return absent_kinds([])
+            raise
 
     async def _check_ownership(
         self, txn: t.TxnRequest, caller: CallContext, identity: Identity
@@ -638,6 +682,14 @@ async def _yield_if_large(changes: list[t.RolloutChange]) -> None:
     """Let other requests run. The transaction's conditions detect the writes that they make."""
     if len(changes) > UNINTERRUPTED_CHANGES_MAX:
         await asyncio.sleep(0)
+
+
+def _check_findings(rollout: t.Rollout, findings: list[t.Notice]) -> None:
+    """Reject a commit for a finding that its start did not have. The driver then rolls back."""
+    for each in findings:
+        if each.kind in rollout.guarded_kinds and each.text:
+            problem = f"other keys have changed since the rollout started: {each.text}"
+            raise KvError(Code.INVALID_ARGUMENT, problem)
 
 
 def _ended(stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity) -> t.Rollout:

@@ -178,6 +178,7 @@ class StatusReader:
         rollout = self._visibility.rollout(stored.rollout)
         rollout.time = store.time_of(rollout.revision)
         rollout.state, rollout.author = stored.state(store, revision), None
+        rollout.guarded_kinds = []
         if rollout.awaits_approval and len(rollout.changes) == len(stored.rollout.changes):
             rollout.digest = stored.digest()
         if rollout.in_progress and (check := store.get(CHECKS + rollout.prefix, revision)):

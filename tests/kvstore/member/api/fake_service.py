@@ -2,7 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.checks.gate import Gate
@@ -133,7 +133,7 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.now = lambda: 0.0
         self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
         self.authorizer = None
-        self.gate = Gate([])
+        self.gate = Gate(lambda: cast("Any", SimpleNamespace(state_format=0)), [])
         self.types = SimpleNamespace(
             may_have_type=bool,
             check=lambda _, __, reply: reply([]),

@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.changes.attempts import ATTEMPTS_MAX
 from kvstore.changes.checks import advice
-from kvstore.changes.planned import ATTEMPTS_MAX
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
 from kvstore.member.rpc.documents import host

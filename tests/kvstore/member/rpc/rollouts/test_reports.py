@@ -70,7 +70,7 @@ def test_records_keep_their_format() -> None:
     assert records.encode(rollout) == (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false,"",false,""]],["1"],5,6,true,"u","m","c",'
         b'1,[["i","n",false,"",null,null,"",false]],0,"",null,0,0,[],false,0,false,null,false,"",'
-        b'false,"",0,false,"",false,"",0,[],false,"","",[]]'
+        b'false,"",0,false,"",false,"",0,[],false,"","",[],[]]'
     )
     from_0_4 = (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false]],["1"],5,6,true,"u","m","c",1,'
