@@ -114,6 +114,7 @@ class History(msgspec.Struct):
         ended_at: When the run ended.
         last_revision: The store's revision when the run ended, or 0 if unknown. ``truth`` may end
             earlier, because it covers only the keys under test.
+        changed_by_engine: The prefixes of the planned changes, whose calls do not name their keys.
     """
 
     operations: list[Operation] = []
@@ -125,6 +126,7 @@ class History(msgspec.Struct):
     calm_until: float = -inf
     ended_at: float = inf
     last_revision: int = 0
+    changed_by_engine: tuple[bytes, ...] = ()
 
 
 def shown(operation: Operation) -> str:

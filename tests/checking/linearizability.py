@@ -69,7 +69,7 @@ def check(
         if history.truth:
             _check_response(operation, past)
     compactions.check(history, compacted)
-    _check_writers(past, unclaimed(history, past, seen))
+    _check_writers(past, unclaimed(history, past, seen), history.changed_by_engine)
 
 
 def _check_time(history: History, operation: Operation, seen: SeenRevisions) -> None:
@@ -109,7 +109,9 @@ def _check_response(operation: Operation, past: Past) -> None:
         raise _wrong(f"expected {expected}", operation)
 
 
-def _check_writers(past: Past, writers: dict[int, list[PossibleWrite]]) -> None:
+def _check_writers(
+    past: Past, writers: dict[int, list[PossibleWrite]], by_engine: tuple[bytes, ...]
+) -> None:
     """Match unclaimed revisions to distinct calls (Kuhn's algorithm) or to lease expiries."""
     taken: dict[PossibleWrite, int] = {}
 
@@ -123,8 +125,11 @@ def _check_writers(past: Past, writers: dict[int, list[PossibleWrite]]) -> None:
         return False
 
     for revision, calls in writers.items():
-        if any(change.key.startswith(SYSTEM_PREFIX) for change in past.changes_at(revision)):
-            # Members write reports and rollouts themselves, which the rollout checker covers.
+        if any(
+            change.key.startswith((SYSTEM_PREFIX, *by_engine))
+            for change in past.changes_at(revision)
+        ):
+            # Members write reports, rollouts and plans themselves, which other checkers cover.
             continue
         if not _is_end_of_lease(past, revision) and not find_writer(revision, set()):
             message = f"no call can have written revision {revision}: {past.changes_at(revision)}"

@@ -32,6 +32,7 @@ CHECKERS = {
     "auth": "a revoked permission allows no further reads or writes",
     "delegation": "an admin changes a policy or a token only while it may, and never root's",
     "policy": "every write satisfies the policy in effect when it is applied",
+    "serial order": "concurrent changes have the outcomes of some order, one at a time",
     "rollout": "a rollout is approved by another user, bakes in full, and has a permitted author",
     "containment": "a harmful change stays within each service's first step, and is not committed",
     "progress": "a harmless change is committed, despite background errors and others' failures",

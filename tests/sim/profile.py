@@ -155,6 +155,20 @@ PROFILES = {
             settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
         ),
         Profile(
+            name="changes",
+            sizes=(1, 3, 3, 3, 5),
+            seconds=10.0,
+            faults=_table("""
+                crash 2, pause 1, partition 1, restart 2, slow links 2, slow disks 1,
+                follower left behind 1
+            """),
+            fault_every_seconds=2.5,
+            waiting_for=_table("leader elected 1, snapshot installed 1"),
+            workloads=_table("changes 2, register 1, leadership 1"),
+            clock_costs=(0.000_01, 0.000_1),
+            settings={"snapshot_count": 60, "snapshot_catchup_entries": 10},
+        ),
+        Profile(
             name="rollouts",
             sizes=(3, 3, 5),
             seconds=20.0,

@@ -18,6 +18,7 @@ import msgspec
 
 from tests.checking.history import History
 from tests.checking.violation import ViolationError
+from tests.sim.checkers.serial_order import check_races
 from tests.sim.profile import PROFILES, Profile
 from tests.sim.schedule import Fault, draw
 from tests.sim.situations import SITUATIONS
@@ -91,6 +92,7 @@ def run(
     signal.setitimer(signal.ITIMER_VIRTUAL, work_seconds_max)
     try:
         loop.run_until_complete(asyncio.wait_for(world.run(), SECONDS_MAX))
+        check_races(world)
     except ViolationError as error:
         violation = error
     except HungError:

@@ -67,6 +67,7 @@ CALLS = {
     },
     "rollouts": {"rollout_start", "rollout_status", "rollout_update", "config_report"},
     "teams": {"policy_set", "policy_delete", "token_create", "token_rotate", "token_revoke"},
+    "changes": {"change", "put", "policy_set"},
     "noisy": {"put"},
     "compaction": {"compact", "defragment"},
     "backups": set(),
@@ -82,7 +83,7 @@ GUARDED = ["administrator", "visitor", "register"]
 """Some of these need authentication to be enabled."""
 ALONE = ["drills", "history"]
 """These disrupt the cluster, so each has its own profile."""
-OTHERS = [name for name in CALLS if name not in (*GUARDED, *ALONE, "rollouts", "teams")]
+OTHERS = [name for name in CALLS if name not in (*GUARDED, *ALONE, "rollouts", "teams", "changes")]
 
 
 def calm(*names: str, seconds: float = 40.0, seed: int = 1, **settings: object) -> Report:
@@ -105,7 +106,14 @@ def test_every_workload_is_described() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "names", [*(OTHERS[first::3] for first in range(3)), GUARDED, ["rollouts", "hashes"], ["teams"]]
+    "names",
+    [
+        *(OTHERS[first::3] for first in range(3)),
+        GUARDED,
+        ["rollouts", "hashes"],
+        ["teams"],
+        ["changes"],
+    ],
 )
 def test_workloads_complete_their_calls(names: list[str]) -> None:
     report = calm(*names, seconds=30.0, seed=2)

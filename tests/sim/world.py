@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from tests.sim.profile import Profile
+    from tests.sim.workloads.changes import Race
     from tests.support.virtual_loop import VirtualLoop
 
 NO_MEMBER = -1
@@ -148,6 +149,7 @@ class World(Site):
         self.changing_members = asyncio.Lock()
         """Held during membership changes, so that operators do not conflict."""
         self.struck: list[str] = []
+        self.races: list[Race] = []
         loop.clock_cost_seconds = random.Random(f"clock {seed}").choice(profile.clock_costs)
         self._listening: list[tuple[str, Callable[[int], bool]]] = []
         self._striking: list[asyncio.Task[None]] = []

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 import msgspec
 
 from tests.sim.mutants import (
+    changes,
     fairness,
     policies,
     priorities,
@@ -25,7 +26,7 @@ from tests.sim.run import run
 
 ROOMS = (
     *(raft, wal, server, state, service, policies, rollouts, replicas, fairness, priorities),
-    *(recovery, teams),
+    *(recovery, teams, changes),
 )
 MUTANTS = {
     mutant.name: mutant

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from tests.sim.workloads.auth import administrator, visitor
+from tests.sim.workloads.changes import changes
 from tests.sim.workloads.fairness import noisy
 from tests.sim.workloads.keys import append, bank, large, register, transactions
 from tests.sim.workloads.leases import leases
@@ -37,7 +38,7 @@ WORKLOADS: dict[str, Callable[[World, Client], Work]] = {
         work.__name__: work
         for work in (
             *(observer, watches, administrator, visitor, policies, rollouts, teams, noisy),
-            *(compaction, backups, hashes, members, leadership, drills, history),
+            *(compaction, backups, hashes, members, leadership, drills, history, changes),
         )
     },
 }
