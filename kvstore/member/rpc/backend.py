@@ -274,7 +274,7 @@ class Backend:
             return
         deadline = deadline or self.deadline(caller)
         if caller.reads is not None:
-            metadata = msgspec.structs.replace(metadata, conflicts=caller.reads.conflict_ranges())
+            metadata = caller.reads.added_to(metadata)
         proposal = PendingProposal(
             self, caller, reply, kind, body, finish, identity, admissions_left, deadline, metadata
         )

@@ -17,10 +17,12 @@ from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 
+from msgspec.structs import replace
+
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES, reaches
 from kvstore.store.apply.policies import changed_since
-from kvstore.store.commands import ConflictRanges
+from kvstore.store.commands import NO_METADATA, ConflictRanges, WriteMetadata
 from kvstore.store.mvcc.footprint import Footprint, Ranges
 from kvstore.store.mvcc.keyrange import upper_bound
 from kvstore.util.prefixes import common_prefix
@@ -70,7 +72,7 @@ class ReadSet:
         self.footprint = Footprint()
         self._policy_revision = store.policies.revision
         self._parts: list[_Part] = []
-        self._sealed: ConflictRanges | None = None
+        self._sealed: WriteMetadata | None = None
 
     @classmethod
     def begin(cls, machine: StateMachine) -> Self | None:
@@ -81,18 +83,25 @@ class ReadSet:
         """Add the reads of a check that can be repeated for only some keys."""
         self._parts.append(_Part(footprint, recheck))
 
-    def seal(self) -> None:
-        """Keep the present conflict ranges, so that several writes can share this set."""
-        self._sealed = self.conflict_ranges()
-
     def is_latest(self, store: Store) -> bool:
         """Return whether no key and no policy at all has changed on this member."""
         return self.revision == store.revision and self._policy_revision == store.policies.revision
 
+    def seal(self, ranges: Ranges) -> None:
+        """Give an empty set its only ranges, so that many writes can share it."""
+        conflicts = ConflictRanges(self.revision, self._policy_revision, ranges)
+        self._sealed = WriteMetadata(conflicts=conflicts)
+
+    def added_to(self, metadata: WriteMetadata) -> WriteMetadata:
+        """Return a write's metadata with the conflict ranges. This is a hot path."""
+        if self._sealed is None:
+            return replace(metadata, conflicts=self.conflict_ranges())
+        if metadata is NO_METADATA:
+            return self._sealed
+        return replace(metadata, conflicts=self._sealed.conflicts)
+
     def conflict_ranges(self) -> ConflictRanges:
         """Return the form that a command carries. It may cover more than was read."""
-        if self._sealed is not None:
-            return self._sealed
         ranges = [*self.footprint, *(each for part in self._parts for each in part.footprint)]
         return ConflictRanges(self.revision, self._policy_revision, bounded(ranges))
 

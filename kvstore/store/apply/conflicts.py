@@ -14,7 +14,8 @@ from kvstore.store.apply.policies import changed_since
 from kvstore.store.commands import Body, ConflictRanges
 from kvstore.store.mvcc.footprint import Footprint, Ranges, hint_of
 from kvstore.store.mvcc.store import Store
-from kvstore.types import PutRequest
+from kvstore.types import OPEN_END, PutRequest
+from kvstore.util.prefixes import common_prefix
 from kvstore.util.time_slicing import Budget, Sliced
 
 FORMAT_WITH_CONFLICT_RANGES: Final = 10
@@ -25,12 +26,17 @@ VERSIONS_MAX: Final = 100_000
 _STEP: Final = 256
 """Versions compared between budget checks."""
 _SCANS_MAX: Final = 64
+_PREFIXES_MAX: Final = 16
 
 
 class _Scan(msgspec.Struct, gc=False):
-    """Some ranges that did not change after the revision ``start``, up to the revision ``end``."""
+    """Some ranges that did not change after the revision ``start``, up to the revision ``end``.
+
+    Every key in them has one of the ``prefixes``, which rules out most keys in one call.
+    """
 
     footprint: Footprint
+    prefixes: tuple[bytes, ...]
     start: int = 0
     end: int = 0
 
@@ -69,8 +75,8 @@ class ConflictCheck:
             return False
         for _ in self._steps(store, conflicts, puts):
             return False
-        detail_of = self._scan_of(conflicts.ranges).footprint.detail_of
-        return not any([detail_of(put.key) for put in puts])  # noqa: C419 - a generator is slower
+        prefixes = self._scan_of(conflicts.ranges).prefixes
+        return not [put for put in puts if put.key.startswith(prefixes)]
 
     def _steps(
         self, store: Store, conflicts: ConflictRanges, bodies: Sequence[Body]
@@ -87,7 +93,8 @@ class ConflictCheck:
         position = store.log_position((scan.end if is_continued else revision) + 1)
         while position < store.log_end:
             versions, position = store.log_slice(position, _STEP)
-            is_changed = any(scan.footprint.is_changed_by(store, each) for each in versions)
+            near = [each for each in versions if each.key.startswith(scan.prefixes)]
+            is_changed = any(scan.footprint.is_changed_by(store, each) for each in near)
             if is_changed or position < store.log_end:
                 yield is_changed
         scan.start, scan.end = scan.start if is_continued else revision, store.revision
@@ -96,7 +103,9 @@ class ConflictCheck:
         if (scan := self._scans.get(ranges)) is None:
             if len(self._scans) >= _SCANS_MAX:
                 self._scans.clear()
-            scan = self._scans[ranges] = _Scan(Footprint(ranges))
+            prefixes = (_prefix_of(key, end) for _, key, end in ranges)
+            few = tuple(prefixes) if len(ranges) <= _PREFIXES_MAX else (b"",)
+            scan = self._scans[ranges] = _Scan(Footprint(ranges), few)
         return scan
 
 
@@ -110,6 +119,10 @@ def reaches(store: Store, revision: int) -> bool:
     """Return whether the log has a revision, and few enough later versions to compare."""
     is_readable = store.oldest_revision <= revision <= store.revision
     return is_readable and _age(store, revision) <= VERSIONS_MAX
+
+
+def _prefix_of(key: bytes, range_end: bytes) -> bytes:
+    return b"" if range_end == OPEN_END else common_prefix([key, range_end or key])
 
 
 def _age(store: Store, revision: int) -> int:

@@ -18,11 +18,15 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.store.apply import StateMachine
 from kvstore.store.mvcc.footprint import VOLATILE, Detail
+from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.definitions import DEFINITIONS
 
 PLAIN_ATTEMPTS_MAX: Final = 3
 """After this many conflicts, a write goes to the engine, where contending writes take turns."""
 
+_DEFINITIONS: Final = ((int(Detail.VALUES), DEFINITIONS, prefix_end(DEFINITIONS)),)
+"""Every decision depends on these, because a new one can make any key part of a layer."""
+_SPECIAL: Final = (*CHECKED_PREFIXES, *VOLATILE)
 _STALE_CHECK: Final = ErrorKind.STALE_CHECK.error()
 
 
@@ -53,18 +57,20 @@ class Gate:
     def pass_put(self, key: bytes, value: bytes, caller: CallContext) -> CallContext | None:
         """Return the caller for one plain ``Put``, or None if it needs the engine."""
         reads: GateReads = []
-        if self.checks_put(key, value, reads):
-            return None
-        if key.startswith(VOLATILE):
-            return caller
+        # ``checks_put``, inlined because every put comes here.
+        for applies in self._puts:
+            if applies(key, value, reads):
+                return None
+        if key.startswith(_SPECIAL):
+            return None if key.startswith(CHECKED_PREFIXES) else caller
         if reads:
             return replace(caller, reads=self._read_set(reads))
         # The state machine itself compares the hint of a put's key.
         shared = self._shared
         if shared is None or not shared.is_latest(self._machine().store):
-            shared = self._shared = self._read_set(reads)
+            shared = self._shared = ReadSet.begin(self._machine())
             if shared is not None:
-                shared.seal()
+                shared.seal(_DEFINITIONS)
         return replace(caller, reads=shared)
 
     def pass_all(
@@ -126,8 +132,6 @@ class Gate:
     def _read_set(self, ranges: GateReads) -> ReadSet | None:
         reads = ReadSet.begin(self._machine())
         if reads is not None:
-            # A new definition can make any key part of a layer.
-            reads.footprint.add_prefix(Detail.VALUES, DEFINITIONS)
-            for each in ranges:
+            for each in (*_DEFINITIONS, *ranges):
                 reads.footprint.add(*each)
         return reads

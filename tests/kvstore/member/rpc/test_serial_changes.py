@@ -129,7 +129,7 @@ async def test_puts_outside_layers_share_entries_and_registrations_are_unguarded
     client, index = RestClient(leader), leader.machine.applied_index
     await asyncio.gather(*(client("PUT", f"/v1/kv/app/{n}", b"x") for n in range(60)))
     assert leader.machine.applied_index - index < 10
-    with spy(read_set.ReadSet, "conflict_ranges") as ranges:
+    with spy(read_set.ReadSet, "added_to") as ranges:
         assert (await client("PUT", "/v1/kv/services/web/1", b"10.0.0.7:80")).status == 201
     assert not ranges.called
 
@@ -230,7 +230,7 @@ def test_shared_write_checks_again_only_the_service_that_changed(
 def test_cluster_that_is_not_finalized_proposes_no_conflict_ranges() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(leader := await cluster.wait_leader())
-        with spy(read_set.ReadSet, "conflict_ranges") as ranges:
+        with spy(read_set.ReadSet, "added_to") as ranges:
             await patch(client, "config/shop/", {"port": 80})
             assert (await client("PUT", "/v1/kv/app/a", b"1")).status == 201
             await leader.call(
