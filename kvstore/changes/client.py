@@ -19,6 +19,7 @@ lazy from kvstore.changes.policies import Policies
 lazy from kvstore.changes.rollouts import PrefixActivity
 lazy from kvstore.changes.send import Send, send_batch
 lazy from kvstore.documents.planning.changes import PlannedChange, always_false
+lazy from kvstore.routes.kept_routes import KeptRoutes
 lazy from kvstore.schemas.missing import removal_advice
 
 if TYPE_CHECKING:
@@ -168,6 +169,7 @@ class ClientHost:
         self._progress = progress
         self.has_message = has_message
         self.is_emergency = is_emergency
+        self.kept_routes = KeptRoutes()
 
     def depend_only_on(self, _keys: Iterable[bytes], /) -> None:
         """Do nothing: only a plan's own conditions guard its write."""

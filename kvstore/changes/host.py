@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from kvstore.changes.send import Send
     from kvstore.documents.planning.baseline import Stamp
     from kvstore.errors import KvError
+    from kvstore.routes.kept_routes import KeptRoutes
 
 
 class Host(Protocol):
@@ -19,12 +20,14 @@ class Host(Protocol):
         is_emergency: Whether the caller asks to bypass the rollout rules.
         may_split: Whether a plan may take several transactions.
         arrival_revision: The store's revision when the request arrived, or 0 if that is now.
+        kept_routes: The routes that earlier changes have parsed.
     """
 
     has_message: bool
     is_emergency: bool
     may_split: bool
     arrival_revision: int
+    kept_routes: KeptRoutes
 
     @property
     def send(self) -> Send:

@@ -4,6 +4,7 @@ Shared by ``kvstore gateway explain`` and the nodes' ``/v1/gateway`` API. Throug
 maps the relevant keys under ``services/`` and ``gateway/`` to their values.
 """
 
+import heapq
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -26,11 +27,19 @@ from kvstore.routes.parsing.invalid_routes import scan_route
 from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.routes.parsing.route_parser import changed_routes, read_route
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
+from kvstore.routes.path_normalization import (
+    PathError,
+    parts_of,
+    slash_spellings,
+    split_target,
+    with_slashes,
+)
 from kvstore.routes.reach.conflicts import route_conflicts
 from kvstore.routes.reach.inheritance import inherited_rules
+from kvstore.routes.route_index import RouteIndex
 from kvstore.routes.services.instances import read_instance
 from kvstore.routes.services.short_hosts import read_short_hosts
-from kvstore.routes.table.matchers import shown
+from kvstore.routes.table.matchers import host_of, shown
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
@@ -52,6 +61,9 @@ if TYPE_CHECKING:
 
 type Stored = dict[bytes, bytes]
 type AuthResult = Consumer | GatewayError | None
+
+LISTED_MAX: Final = 100
+"""The number of unrelated routes for which a member's explanation gives a reason."""
 
 _NO_KEYS: Final = (
     "This API does not fetch issuer keys. Specify the consumer instead, or run 'kvstore gateway "
@@ -126,6 +138,36 @@ def build_table(stored: Stored, short_hosts: bytes | None = None) -> RoutingTabl
         if name.startswith(ROUTES_TEXT) and name.removeprefix(ROUTES_TEXT) not in routes:
             table = table.with_invalid(name.removeprefix(ROUTES_TEXT), scan_route(value))
     return table.with_short_hosts(read_short_hosts(short_hosts))
+
+
+def with_routes_for(
+    table: RoutingTable,
+    index: RouteIndex,
+    head: RequestHead,
+    *,
+    is_public: bool,
+    listed_max: int = LISTED_MAX,
+) -> RoutingTable:
+    """Add the routes that explain a request to a table, and some of its closest misses."""
+    try:
+        path = split_target(head.target)[0]
+        paths = [parts_of(it) for it in (path, *map(with_slashes, slash_spellings(path)))]
+    except PathError:
+        paths = [[]]
+    host = host_of(head)
+    names = index.for_request(host, paths) | index.related(table.routes.by_name.values())
+    deciding = table.with_routes(index.select(names))
+    called = "" if is_public else deciding.called_host(host)
+    decided = deciding.decide(head, 0.0, is_public=is_public, address=None).route
+    winners = (
+        deciding.routes.find(host, paths[0], head, called),
+        deciding.routes.by_name.get(decided),
+    )
+    # The explanation has their conflicts with other routes.
+    names |= index.related([each for each in winners if each])
+    misses = heapq.nsmallest(listed_max, index.on_hosts([host]))
+    misses += heapq.nsmallest(listed_max, index.routes)
+    return table.with_routes(index.select(names.union(list(dict.fromkeys(misses))[:listed_max])))
 
 
 def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[bytes, str]:

@@ -48,7 +48,8 @@ class Change:
     reader: Reader = field(init=False)
 
     def __post_init__(self) -> None:
-        self.reader = Reader(self.host.send, self.host.hidden_issuers, self.host.releases)
+        host = self.host
+        self.reader = Reader(host.send, host.hidden_issuers, host.releases, host.kept_routes)
 
     @property
     def planned(self) -> Draft:

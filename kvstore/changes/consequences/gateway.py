@@ -12,8 +12,9 @@ from kvstore.changes.consequences.gateway_documents import (
     changed_documents,
     document_name,
     is_registered,
+    related_table,
     route_change,
-    routing_table,
+    routes_in_effect,
     stored_documents,
     written_routes,
 )
@@ -81,7 +82,7 @@ async def route_plan(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     """
     if await changes.under(reader, ROUTES):
         # With only some of the routes, the plan could be wrong.
-        await routing_table(reader)
+        await routes_in_effect(reader)
         for line in plan_lines(await route_change(reader, changes)):
             yield escape_text(line)
     if _writes_auth_service(changes):
@@ -132,7 +133,7 @@ async def _route_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[
 
 async def _tables(reader: Reader, changes: KeyChanges) -> tuple[RoutingTable, RoutingTable]:
     """Return the routes and auth services before and after a change."""
-    table = (await routing_table(reader)).with_auth_services(
+    table = (await related_table(reader, changes)).with_auth_services(
         (await auth_services(reader, changes))[0]
     )
     return table, (await route_change(reader, changes)).after.table
@@ -265,7 +266,7 @@ async def _lost_routes(
 ) -> AsyncIterator[str]:
     lost = [
         name
-        for name, route in (await routing_table(reader)).routes.by_name.items()
+        for name, route in sorted((await routes_in_effect(reader)).routes.items())
         if (rules := route.policy.rules)
         and rules.allow(old.consumer.name, old.consumer.groups)
         and not (new and rules.allow(new.consumer.name, new.consumer.groups))
@@ -315,7 +316,7 @@ async def _references(reader: Reader, issuer: str) -> AsyncIterator[str]:
         yield f"the tokens of issuer {issuer} no longer identify {named}"
     routes = [
         name
-        for name, route in (await routing_table(reader)).routes.by_name.items()
+        for name, route in sorted((await routes_in_effect(reader)).routes.items())
         if route.policy.rules
         and any(each.startswith(f"{issuer}:") for each in route.policy.rules.consumers)
     ]

@@ -1,8 +1,7 @@
 """The gateway's documents before and after a change. Each is read and parsed once per action."""
 
-from collections.abc import AsyncIterator, Callable, Hashable, Mapping
-from functools import lru_cache
-from typing import Any, Final
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Mapping
+from typing import Any
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
@@ -12,21 +11,15 @@ from kvstore.client.models import item_of
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.routes.callers.auth_service import AuthService
 from kvstore.routes.callers.issuers import read_issuer
-from kvstore.routes.parsing.invalid_routes import scan_route
+from kvstore.routes.kept_routes import KeptRoutes
 from kvstore.routes.parsing.last_known_good import last_valid_value
 from kvstore.routes.parsing.route_parser import read_route
 from kvstore.routes.parsing.stored_issuers import valid_auth_services
 from kvstore.routes.reach.change import RouteChange
+from kvstore.routes.route_index import RouteIndex, route_name, stored_route
 from kvstore.routes.table.routes import GatewayRoute, Routes
 from kvstore.routes.table.table import RoutingTable
-from kvstore.types.prefixes import ISSUERS_TEXT, ROUTES, ROUTES_TEXT, SERVICES
-
-KEPT_ROUTES_MAX: Final = 4096
-"""The number of parsed routes to keep between actions, each of which needs all routes."""
-KEPT_ROUTE_BYTES_MAX: Final = 1024
-"""Larger routes are parsed again for each action, which bounds the memory."""
-
-_kept_route: Final = lru_cache(KEPT_ROUTES_MAX)(read_route)
+from kvstore.types.prefixes import ISSUERS, ISSUERS_TEXT, ROUTES, ROUTES_TEXT, SERVICES
 
 
 class History:
@@ -78,9 +71,8 @@ async def parsed[D](
     documents = (await _cache_of(reader)).documents
     key = (parse, name, value)
     if key not in documents:
-        is_kept = parse is read_route and len(value) <= KEPT_ROUTE_BYTES_MAX
         try:
-            documents[key] = _kept_route(name, value) if is_kept else parse(name, value)
+            documents[key] = parse(name, value)
         except ConfigError:
             documents[key] = None
     document: D | None = documents[key]
@@ -124,20 +116,37 @@ async def changed_documents[D](
     return await _in_effect(reader, prefix, parse, replaced), after
 
 
-async def routing_table(reader: Reader) -> RoutingTable:
+async def routes_in_effect(reader: Reader) -> RouteIndex:
     """Return the routes that gateways have in effect."""
-    return await reader.once(_stored_table)
+    return await reader.once(_stored_routes)
 
 
-async def _stored_table(reader: Reader) -> RoutingTable:
-    return await _table_of(reader, await reader.under(ROUTES))
+async def _stored_routes(reader: Reader) -> RouteIndex:
+    kept = reader.kept_routes or KeptRoutes()
+    return await _with_fallbacks(reader, kept.index(await kept.read(reader.page)))
 
 
-async def _table_of(reader: Reader, stored: Mapping[bytes, bytes]) -> RoutingTable:
-    routes = await _in_effect(reader, ROUTES_TEXT, read_route, stored)
-    values = {document_name(key, ROUTES_TEXT): value for key, value in sorted(stored.items())}
-    invalid = {name: scan_route(value) for name, value in values.items() if name not in routes}
-    return RoutingTable(routes=Routes(routes.values()), invalid=invalid)
+async def _with_fallbacks(reader: Reader, index: RouteIndex) -> RouteIndex:
+    """Replace the invalid routes that have a valid version. A compaction can discard those."""
+    valid = {key: await last_valid_value(History(reader), key) for key in sorted(index.invalid)}
+    return index.changed({key: stored_route(key, it) for key, it in valid.items() if it})
+
+
+async def related_table(reader: Reader, changes: KeyChanges) -> RoutingTable:
+    """Return a table of the routes in effect that the checks of a change depend on."""
+    index = await routes_in_effect(reader)
+    if changes.touches(ISSUERS):
+        return _table_of(index, index.routes)
+    new = (await changed_documents(reader, changes, ROUTES_TEXT, read_route))[1]
+    routes = [it for name, route in new.items() for it in (index.routes.get(name), route) if it]
+    # An invalid route may protect any service that it mentions.
+    words = {*index.invalid[key].words for key in index.invalid if route_name(key) in new}
+    return _table_of(index, index.related(routes, words))
+
+
+def _table_of(index: RouteIndex, names: Iterable[str]) -> RoutingTable:
+    invalid = {route_name(key): index.invalid[key] for key in sorted(index.invalid)}
+    return RoutingTable(routes=Routes(index.select(names).values()), invalid=invalid)
 
 
 async def auth_services(
@@ -167,19 +176,22 @@ async def _issuers_for_routes(reader: Reader) -> dict[str, object]:
 async def route_change(reader: Reader, changes: KeyChanges) -> RouteChange:
     """Return the change to the routes, with the auth services that exist after it.
 
-    For a team that may not read all routes, the tables have only the routes that it changes.
+    The tables have only the related routes. For a team that may not read all routes, they have only
+    those that it changes.
     """
     changed = await changes.under(reader, ROUTES)
     route_changes = (await _cache_of(reader)).route_changes
-    key = tuple(changed.items())
+    key = tuple(changed.items()), changes.touches(ISSUERS)
     if key not in route_changes:
         try:
-            table = await routing_table(reader)
+            table = await related_table(reader, changes)
         except KvError as error:
             if not ErrorKind.PERMISSION_DENIED.matches(error):
                 raise
             own = changes.written(ROUTES) | {it: old for it, (old, _) in changed.items()}
-            table = await _table_of(reader, {it: old for it, old in own.items() if old is not None})
+            stored = {it: stored_route(it, old) for it, old in own.items() if old is not None}
+            index = await _with_fallbacks(reader, RouteIndex().changed(stored))
+            table = _table_of(index, index.routes)
         try:
             table = table.with_auth_services((await auth_services(reader, changes))[1])
         except KvError as error:

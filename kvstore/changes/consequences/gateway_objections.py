@@ -18,7 +18,7 @@ from kvstore.changes.consequences.gateway_documents import (
     is_registered,
     parsed,
     route_change,
-    routing_table,
+    routes_in_effect,
     stored_documents,
     written_routes,
 )
@@ -203,7 +203,7 @@ async def _unintended_access(reader: Reader, changes: KeyChanges) -> AsyncIterat
     for problem in (*closed_routes(change), *cutoffs):
         yield t.Notice.warning(_CHANGED, problem)
     # If the caller may not read all routes, this reports that the check was partial.
-    await routing_table(reader)
+    await routes_in_effect(reader)
 
 
 async def _several_auth_services(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

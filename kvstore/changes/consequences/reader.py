@@ -13,6 +13,7 @@ from kvstore.util.quoting import escape_text
 if TYPE_CHECKING:
     from kvstore.changes.send import Send
     from kvstore.client.lowlevel import Failover
+    from kvstore.routes.kept_routes import KeptRoutes
 
 
 KEYS_MAX: Final = 20_000
@@ -31,6 +32,7 @@ class Reader:
     Attributes:
         hidden_issuers: ``Host.hidden_issuers``, if the checks run in the engine.
         releases: Likewise, ``Host.releases``.
+        kept_routes: The routes that the member has already parsed, if the checks run in one.
     """
 
     def __init__(
@@ -38,10 +40,12 @@ class Reader:
         send: Send,
         hidden_issuers: Callable[[], Awaitable[Mapping[bytes, bytes] | None]] | None = None,
         releases: Callable[[], Awaitable[tuple[bool, Mapping[bytes, bytes]]]] | None = None,
+        kept_routes: KeptRoutes | None = None,
     ) -> None:
         self.send = send
         self.hidden_issuers = hidden_issuers
         self.releases = releases
+        self.kept_routes = kept_routes
         self._responses: dict[str, Any] = {}
         self._results: dict[object, Any] = {}
 
@@ -75,6 +79,17 @@ class Reader:
                 return response()
             raise
 
+    async def page(self, request: t.RangeRequest) -> t.RangeResponse:
+        """Return a page of a range.
+
+        Raises:
+            KvError: The read failed, or the range has more than ``KEYS_MAX`` keys.
+        """
+        page = await self.read(request, t.RangeResponse)
+        if page.count > KEYS_MAX:
+            raise KvError(Code.RESOURCE_EXHAUSTED, f"it involves over {KEYS_MAX:,} keys")
+        return page
+
     async def values(
         self, key: bytes, range_end: bytes = b"", revision: int = 0
     ) -> dict[bytes, bytes]:
@@ -86,9 +101,7 @@ class Reader:
         values: dict[bytes, bytes] = {}
         while True:
             request = t.RangeRequest(key, range_end, PAGE_KEYS, revision)
-            page = await self.read(request, t.RangeResponse)
-            if page.count > KEYS_MAX:
-                raise KvError(Code.RESOURCE_EXHAUSTED, f"it involves over {KEYS_MAX:,} keys")
+            page = await self.page(request)
             values.update((pair.key, pair.value) for pair in page.kvs)
             if not page.more or page.header is None:
                 return values

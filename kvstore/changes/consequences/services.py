@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Iterable, Mapping
 
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.gateway_documents import routing_table
+from kvstore.changes.consequences.gateway_documents import routes_in_effect
 from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.client import prefix_end
 from kvstore.routes.services.instances import (
@@ -95,7 +95,8 @@ def _versions(instances: Iterable[ServiceInstance]) -> set[str]:
 async def _stranded_routes(
     reader: Reader, service: str, lost: set[str], kept: set[str]
 ) -> AsyncIterator[str]:
-    for route in (await routing_table(reader)).routes.by_name.values():
+    index = await routes_in_effect(reader)
+    for route in index.select(index.of_services([service])).values():
         versions = {target.version for target in route.targets}
         is_stranded = versions & lost and not versions & {"", *kept} and not route.respond
         if route.services == {service} and is_stranded:

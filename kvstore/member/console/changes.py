@@ -22,6 +22,7 @@ from kvstore.member.api.json.decode import decode
 from kvstore.member.api.json.encode import encode
 from kvstore.member.console.listings import KEYS_MAX
 from kvstore.member.console.queries import detach
+from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
@@ -39,7 +40,16 @@ class _Request(t.ChangeRequest):
 
 
 class _Host(ClientHost):
-    done = total = 0
+    def __init__(self, send: Send, caller: CallContext, backend: Backend) -> None:
+        super().__init__(
+            send, None, has_message=bool(caller.message), is_emergency=caller.emergency
+        )
+        self.done = self.total = 0
+        self.kept_routes = backend.kept_routes
+        self._view = backend.view
+
+    async def releases(self) -> tuple[bool, dict[bytes, bytes]]:
+        return self._view.may_have_previous_release, (await super().releases())[1]
 
     def progress(self, done: int, total: int) -> None:
         self.done, self.total = done, total
@@ -51,7 +61,9 @@ class _Host(ClientHost):
             raise ConfigError(f"this involves over {limits}: choose a longer prefix")
 
 
-async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.Raw:
+async def make_change(
+    body: bytes, caller: CallContext, send: Send, backend: Backend
+) -> msgspec.Raw:
     """Plan, check and commit a change. A dry run also reports who gains or loses a route.
 
     Raises:
@@ -64,7 +76,7 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
     for operation in request.batch.success if request.batch and request.all_keys else ():
         if deletion := operation.request_delete_range:
             check_all_keys(deletion.key.removeprefix(b"\0"), all_keys=True, spelling="'all_keys'")
-    host = _Host(send, None, has_message=bool(caller.message), is_emergency=caller.emergency)
+    host = _Host(send, caller, backend)
     if not request.dry_run:
         await detach()
     try:
@@ -81,7 +93,9 @@ async def make_change(body: bytes, caller: CallContext, send: Send) -> msgspec.R
             await _check_stamp(send, request, stamp, response)
         # The warnings say why the routes cannot be read.
         with suppress(KvError):
-            summary = await summary_of(Reader(send), _writes(request, response))
+            summary = await summary_of(
+                Reader(send, kept_routes=host.kept_routes), _writes(request, response)
+            )
             response.notices[:0] = [t.Notice.note(t.NoticeKind.ACCESS, line) for line in summary]
     return msgspec.Raw(encode(response))
 

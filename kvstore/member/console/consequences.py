@@ -11,6 +11,7 @@ from kvstore.changes.send import Send
 from kvstore.errors import Code, KvError
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.response import HttpStatusError
+from kvstore.routes.kept_routes import KeptRoutes
 from kvstore.types import AuthRoleGrantPermissionRequest
 from kvstore.types.calls import CALLS
 
@@ -30,7 +31,9 @@ _METHODS: Final = (
 _REQUESTS: Final = {row.path[1:]: row.request for row in CALLS if row.method in _METHODS}
 
 
-async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
+async def describe(
+    path: str, body: bytes, kept_routes: KeptRoutes, send: Send
+) -> dict[str, object]:
     """Return an action's ``summary`` and ``warnings``, and a ``rejection`` if it must not be sent.
 
     Raises:
@@ -45,7 +48,7 @@ async def describe(path: str, body: bytes, send: Send) -> dict[str, object]:
     action = decode(_REQUESTS[path], body)
     if rejection := await _rejection(action, send):
         return {"summary": [], "warnings": [], "rejection": rejection}
-    reader = Reader(send)
+    reader = Reader(send, kept_routes=kept_routes)
     return {
         "summary": await summary_of(reader, action),
         "warnings": [each.text for each in await notices_for(reader, action)],

@@ -9,6 +9,7 @@ from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.transport.interfaces import Network
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.members import MemberList
+from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.types import MemberId
 from kvstore.types.maintenance import COMMITS_STALLED
 from kvstore.version import KVSTORE_VERSION
@@ -124,6 +125,11 @@ class NodeStatus:
     def may_have_other_release(self) -> bool:
         """Whether some other member is not known to run this release."""
         return any(self.peer_releases.get(each) != KVSTORE_VERSION for each in self.others)
+
+    @property
+    def may_have_previous_release(self) -> bool:
+        """Likewise, but only before the newest format, at which that release cannot run."""
+        return self.machine.agreed_format < FORMAT and self.may_have_other_release
 
     @property
     def is_learner(self) -> bool:

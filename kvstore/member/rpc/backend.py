@@ -21,6 +21,7 @@ from kvstore.member.node.storage.rebuild import Rebuild
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.credentials.authorization import Authorizer
 from kvstore.member.rpc.renewal_batches import RenewalBatches
+from kvstore.routes.kept_routes import KeptRoutes
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import CommandOutcome, StateMachine
 from kvstore.store.auth.authorize import ANONYMOUS, Identity
@@ -154,6 +155,7 @@ class Backend:
         self.rebuild = rebuild
         self.round_robin = round_robin
         self.prefix_quotas = prefix_quotas
+        self.kept_routes = KeptRoutes()
         self.renewal_batches = RenewalBatches(config.warning_unary_request_duration_ms / 1000)
         self.on_policy_changed: Callable[[PendingProposal], None] | None = None
         """Validates and proposes a write again. The ``WriteGuard`` sets it."""

@@ -20,6 +20,7 @@ from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSetti
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
 from kvstore.member.console.sign_in import ConsoleSignIn
 from kvstore.member.console.static_files import GUARDS, Files
+from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.member.server.aiohttp_protocol import Whole
@@ -49,6 +50,7 @@ class Console:
         self._files = Files()
         self._converter = Converter()
         self._queries = Queries(service)
+        self._backend = service.handlers.backend
         self._session = ConsoleSession(service, settings)
         self._sign_in = ConsoleSignIn(service, self._session)
         self._login = CommandLogin(
@@ -152,14 +154,14 @@ class Console:
             )
 
     async def _run(self, name: str, body: bytes, caller: CallContext) -> HttpResponse:
-        query = partial(_query, name, body, caller)
+        query = partial(_query, name, body, caller, self._backend)
         return await self._queries.run(query, caller, QUERY_SECONDS_MAX)
 
     async def _describe(self, request: web.Request) -> web.StreamResponse:
         caller = self._callers.of(request)
         self._session.require_user(self._browser(request), caller)
         body = await _body(request)
-        query = partial(describe, request.match_info["action"], body)
+        query = partial(describe, request.match_info["action"], body, self._backend.kept_routes)
         return Whole(await self._queries.run(query, caller, CHECK_SECONDS_MAX))
 
     def _browser(self, request: web.Request) -> Browser:
@@ -168,12 +170,14 @@ class Console:
         return Browser(request.headers, is_tls, claim)
 
 
-async def _query(name: str, body: bytes, caller: CallContext, send: Send) -> object:
+async def _query(
+    name: str, body: bytes, caller: CallContext, backend: Backend, send: Send
+) -> object:
     # This runs on the thread, where the import does not stall the event loop.
     from kvstore.member.console import changes, listings  # noqa: PLC0415
 
     if name == "change":
-        return await changes.make_change(body, caller, send)
+        return await changes.make_change(body, caller, send, backend)
     return await (listings.hints(body, send) if name == "hints" else listings.rejections(send))
 
 

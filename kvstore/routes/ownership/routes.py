@@ -24,7 +24,7 @@ class RouteOwnership:
     """The stored routes and services, which decide the routes that a user may write.
 
     Args:
-        routes: All stored routes, by name.
+        routes: The stored routes by name, at least those with a host or a service in common.
         services: The names of the services that have instances, or have had some.
     """
 

@@ -11,8 +11,8 @@ from kvstore.changes.client import run_change
 from kvstore.changes.consequences import reader
 from kvstore.cli.keys.editor import Draft
 from kvstore.client import op
+from kvstore.member.node import status
 from kvstore.member.node.status import NodeStatus
-from kvstore.member.rpc.documents import host
 from kvstore.routes.parsing import route_parser
 from kvstore.routes.sections import reading
 from kvstore.store.apply.snapshot_format import FORMAT
@@ -438,7 +438,7 @@ def test_route_that_the_previous_release_would_not_serve_waits_for_its_gateways(
 def test_new_field_waits_for_the_members(site):
     with (
         mock.patch.object(NodeStatus, "may_have_other_release", new=True),
-        mock.patch.object(host, "FORMAT", FORMAT + 1),
+        mock.patch.object(status, "FORMAT", FORMAT + 1),
         pytest.raises(RejectedError, match="a member is unreachable or runs"),
     ):
         site.rest("PUT", f"/v1/kv/{NEW_KEY}", "{host: c.test, respond: {status: 503}}")

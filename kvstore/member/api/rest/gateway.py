@@ -7,6 +7,7 @@ the event loop for too long.
 
 import asyncio
 from collections.abc import Coroutine
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 
@@ -48,7 +49,8 @@ WAITING_MAX: Final = 8
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _USE_CLI: Final = "Run 'kvstore gateway explain' instead, which does the work locally."
-_CONFIG_PREFIXES: Final = (SERVICES, ROUTES, CONSUMERS, ISSUERS)
+_EXPLAIN_NEEDS: Final = "all keys under gateway/routes/, and for a service under services/"
+_CONFIG_PREFIXES: Final = (SERVICES, CONSUMERS, ISSUERS)
 
 
 class GatewayExplainRequest(Body):
@@ -203,7 +205,7 @@ class RestGateway(Handlers):
         return json_response(body)
 
     async def _routes(self, caller: CallContext) -> GatewayRoutes:
-        stored, revision, partial, _ = await self._stored((ROUTES, ISSUERS), 0, caller)
+        stored, revision, incomplete, _ = await self._stored((ROUTES, ISSUERS), 0, caller)
         revision = revision or self._service.machine.store.revision
         routes = await asyncio.to_thread(dry_run.describe_routes, stored)
         issuers = await asyncio.to_thread(dry_run.describe_issuers, stored)
@@ -211,18 +213,25 @@ class RestGateway(Handlers):
             revision,
             [_GatewayRoute(**fields) for fields in routes],
             [_GatewayIssuer(**fields) for fields in issuers] or UNSET,
-            [SKIPPED_FORBIDDEN] if ROUTES in partial else UNSET,
+            [SKIPPED_FORBIDDEN] if ROUTES in incomplete else UNSET,
         )
 
     async def _explain(
         self, query: GatewayExplainRequest, caller: CallContext
     ) -> GatewayExplanation:
         head = dry_run.build_request_head(query.method, query.url, query.headers)
-        read = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
-        # Any route may take the request, or add a rule to the one that does.
-        if ROUTES in read.partial or SERVICES in read.hidden:
-            raise _denied("all keys under gateway/routes/, and for a service under services/")
-        stored, revision = read.values, read.revision
+        kept = self._service.handlers.backend.kept_routes
+        try:
+            update = await kept.read(partial(self._read_routes, caller), query.revision)
+        except KvError as error:
+            # Any route may take the request, or add a rule to the one that does.
+            raise _denied(_EXPLAIN_NEEDS) if error == _DENIED else error from None
+        read = await self._stored(_CONFIG_PREFIXES, update.revision, caller)
+        if SERVICES in read.hidden:
+            raise _denied(_EXPLAIN_NEEDS)
+        index = await asyncio.to_thread(kept.index, update)
+        stored = {key: index.stored[key].value for key in sorted(index.invalid)} | read.values
+        revision = update.revision
         invalid_docs = await asyncio.to_thread(dry_run.document_errors, stored)
         gaps = []
         if read.partial:
@@ -247,8 +256,9 @@ class RestGateway(Handlers):
         def evaluate() -> GatewayExplanation:
             name = query.consumer
             named = dry_run.named_consumer(stored, name) if name else None
+            table = dry_run.build_table(stored, hosts.get(SHORT_HOSTS))
             consumer, explanation = dry_run.explain_dry_run(
-                dry_run.build_table(stored, hosts.get(SHORT_HOSTS)),
+                dry_run.with_routes_for(table, index, head, is_public=query.public),
                 head,
                 named,
                 lambda is_open, is_delegated: dry_run.authenticate(
@@ -271,12 +281,18 @@ class RestGateway(Handlers):
 
         return await asyncio.to_thread(evaluate)
 
+    async def _read_routes(self, caller: CallContext, request: RangeRequest) -> RangeResponse:
+        response: RangeResponse = await response_to(self._service.range, request, caller)
+        if response.count >= KEYS_MAX:
+            raise _too_many()
+        return response
+
     async def _stored(
         self, prefixes: tuple[bytes, ...], revision: int, caller: CallContext
     ) -> _Stored:
         """Read the permitted keys and values under the prefixes at a single revision."""
         stored: dict[bytes, bytes] = {}
-        partial, hidden = [], []
+        incomplete, hidden = [], []
         for prefix in prefixes:
             left = KEYS_MAX - len(stored)
             try:
@@ -288,16 +304,16 @@ class RestGateway(Handlers):
                     raise _too_many() from None
                 if error != _DENIED:
                     raise
-                partial.append(prefix)
+                incomplete.append(prefix)
                 hidden.append(prefix)
                 continue
             if not is_all:
-                partial.append(prefix)
+                incomplete.append(prefix)
             stored |= {item.key: item.value for item in response.kvs}
             if response.count > len(response.kvs) or len(stored) >= KEYS_MAX:
                 raise _too_many()
             revision = revision or revision_of(response)
-        return _Stored(stored, revision, partial, hidden)
+        return _Stored(stored, revision, incomplete, hidden)
 
     async def _running(self, caller: CallContext) -> list[Any] | None:
         """Return the running gateways' status records, or None if the caller cannot read them."""

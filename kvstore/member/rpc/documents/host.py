@@ -32,7 +32,6 @@ from kvstore.member.rpc.records.rollouts import REPORTS, ROLLOUTS, overlaps
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -105,6 +104,7 @@ class MemberHost:
         self.is_quick = False
         self.has_message = bool(caller.message)
         self.is_emergency = caller.emergency
+        self.kept_routes = backend.kept_routes
 
     def begin(self) -> None:
         """Begin an attempt, whose write is guarded by all that it reads from now on."""
@@ -251,9 +251,7 @@ class MemberHost:
     async def _releases(self) -> tuple[bool, dict[bytes, bytes]]:
         # Gateways write their status every second, so no change may depend on its revision.
         stored = await self._parts.access.read(t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS)))
-        # The previous release cannot run at the newest format.
-        is_finalized = self._backend.machine.agreed_format >= FORMAT
-        has_old_member = not is_finalized and self._backend.view.may_have_other_release
+        has_old_member = self._backend.view.may_have_previous_release
         return has_old_member, {each.key: each.value for each in stored.kvs}
 
     async def size_error(self, batch: t.BatchRequest) -> KvError | None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -37,9 +37,6 @@ from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes
 
-if TYPE_CHECKING:
-    from kvstore.member.rpc.ownership.documents import DocumentCheck
-
 GUARDED: Final = (SERVICES, ROUTES, CONSUMERS, DEFINITIONS)
 """Writes outside these prefixes need no check."""
 PARSE_SECONDS_MAX: Final = 10.0
@@ -69,7 +66,6 @@ class OwnershipGuard:
         self._addresses = AddressIndex()
         self._claims = Claims()
         self._updating = asyncio.Lock()
-        self._documents: DocumentCheck | None = None
         self._backend.on_readmitted = self.admit
 
     def admit(
@@ -260,16 +256,19 @@ class OwnershipGuard:
                 value = stored.get(each.key) if each.ignore_value else each.value
                 changes.append((each.key, value))
         services: set[str] = set()
+        kept, update = self._backend.kept_routes, None
         if not all(key.startswith(CONSUMERS) for key, _ in changes):
-            stored |= await self._values(reads, ROUTES, prefix_end(ROUTES))
+            if reads is not None:
+                reads.footprint.add(Detail.VALUES, ROUTES, prefix_end(ROUTES))
+            update = await kept.read(self._access.read, self._access.store.revision)
             services = self._known_services()
 
         def rejection(limit: TimeLimit) -> KvError | None:
             # On the thread, because the import would stall the event loop.
-            from kvstore.member.rpc.ownership.documents import DocumentCheck  # noqa: PLC0415
+            from kvstore.member.rpc.ownership.documents import document_rejection  # noqa: PLC0415
 
-            self._documents = self._documents or DocumentCheck()
-            return self._documents.rejection(writer, changes, stored, services, limit.tick)
+            routes = kept.index(update, limit.tick) if update else None
+            return document_rejection(writer, changes, stored, routes, services, limit.tick)
 
         (error,) = await self._workers.advance(identity.user, [rejection], PARSE_SECONDS_MAX)
         if error is not None:
