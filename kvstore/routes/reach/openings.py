@@ -26,7 +26,7 @@ from kvstore.routes.reach.samples import (
     common_requests,
     entrances_of,
 )
-from kvstore.routes.table.access import NOBODY, Scope, access_source
+from kvstore.routes.table.access import NOBODY, Scope
 from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.policy import Allow
 from kvstore.routes.table.routes import GatewayRoute
@@ -209,8 +209,10 @@ class _Search:
         lifting = None
         if route:
             lifting = self._after.table.lifting(route, sample.head, new.path)
-            enclosing = self._after.table.enclosing(sample.host, sample.parts, sample.head)
-            route = access_source(route, enclosing, new.path)
+            after = self._after.table
+            outer = after.enclosing(sample.host, sample.parts, sample.head)
+            if outer and not route.names_callers:
+                route = outer if after.access.reaches_handler(outer, route, new.path) else route
         own = Scope.of(route) if route and route.names_callers else None
         parts = parts_of(new.path)
         for service in sorted(new.services):

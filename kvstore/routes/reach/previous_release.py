@@ -81,7 +81,7 @@ def _former(prober: Prober, sample: Sample) -> Access | None:
     access, table = prober.access(sample), prober.table
     if not (access and access.enclosing and prober.routes[access.enclosing].admits_anyone):
         return access
-    names = table.access.inherited(prober.routes[access.route], None, access.path, sample.method)
+    names = table.access.inherited(prober.routes[access.route], access.path, sample.method)
     rules = NamedRules((name, allow) for name in names if (allow := table.allow_of(name)))
     return access if rules.entries <= access.rules.entries else access._replace(rules=rules)
 
@@ -117,7 +117,7 @@ def _is_closed(change: RouteChange, route: GatewayRoute, sample: Sample) -> bool
     old, new = _former(change.before, sample), _former(change.after, sample)
     if not (old and new and new.route == route.name):
         return False
-    kept = table.access.inherited(outer, None, new.path, sample.method)
+    kept = table.access.inherited(outer, new.path, sample.method)
     return any(old.exceeds(rules) for name, rules in new.rules if name not in kept)
 
 

@@ -196,13 +196,15 @@ class RouteRules(msgspec.Struct, frozen=True, gc=False):
 class AccessIndex:
     """The rules of a table's routes. Each service is indexed when it is first needed."""
 
-    __slots__ = ("_addresses", "_by_route", "_by_service", "_invalid", "_routes")
+    __slots__ = ("_addresses", "_by_route", "_by_service", "_handlers", "_invalid", "_routes")
 
     def __init__(self, routes: Routes, invalid: Mapping[str, InvalidRoute]) -> None:
         self._routes = routes
         self._invalid = invalid
         self._by_service: dict[str, ServiceRules] = {}
         self._addresses: dict[str, ServiceRules] = {}
+        self._handlers: dict[tuple[str, str], PathPattern | None] = {}
+        """The paths that an enclosing route forwards to a narrower one's services."""
         self._by_route: dict[str, RouteRules | None] = {}
 
     def of_service(self, service: str) -> ServiceRules:
@@ -236,16 +238,31 @@ class AccessIndex:
         services = tuple(map(self.addresses_of, sorted(route.used_services)))
         return RouteRules(services, Scope.of(lifting) if lifting else None).inherited(path, method)
 
-    def inherited(
-        self, route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes, method: bytes
-    ) -> tuple[str, ...]:
-        """Return the other routes whose ``allow`` a request must pass, given its forwarded path."""
-        source = access_source(route, enclosing, path)
-        rules = self.of_route(source)
-        names = rules.inherited(path, method) if rules else ()
-        if source is route or source.admits_anyone:
+    def inherited(self, route: GatewayRoute, path: bytes, method: bytes) -> tuple[str, ...]:
+        """Return the rules that a request without an enclosing route inherits, by route."""
+        rules = self.of_route(route)
+        return rules.inherited(path, method) if rules else ()
+
+    def enclosed(self, enclosing: GatewayRoute, path: bytes, method: bytes) -> tuple[str, ...]:
+        """Return the routes whose ``allow`` a request must pass as if on its enclosing route."""
+        names = self.inherited(enclosing, path, method)
+        if enclosing.admits_anyone:
             return names
-        return tuple(dict.fromkeys((source.name, *names)))
+        return (enclosing.name, *(name for name in names if name != enclosing.name))
+
+    def reaches_handler(self, enclosing: GatewayRoute, route: GatewayRoute, path: bytes) -> bool:
+        """Return whether an enclosing route could send its callers where a route sends a request.
+
+        Only then does its ``allow`` count as the request's own.
+        """
+        key = enclosing.name, route.name
+        if key not in self._handlers:
+            # A maintenance page that anyone may see opens none of the routes inside it.
+            is_page = enclosing.admits_anyone and enclosing.respond
+            has_services = route.targets and route.used_services <= enclosing.used_services
+            self._handlers[key] = Scope.of(enclosing).path if has_services and not is_page else None
+        pattern = self._handlers[key]
+        return pattern is not None and pattern.matches(parts_of(path))
 
     def of_route(self, route: GatewayRoute) -> RouteRules | None:
         """Return the rules that one of the table's routes may inherit, or None if it has none."""
@@ -264,21 +281,3 @@ class AccessIndex:
             if any(rule.scope != own or not rule.is_replaceable for rule in rules)
         )
         return RouteRules(services, own) if services else None
-
-
-def access_source(route: GatewayRoute, enclosing: GatewayRoute | None, path: bytes) -> GatewayRoute:
-    """Return the route whose ``allow`` counts as a request's own, given its forwarded path."""
-    if route.names_callers or enclosing is None:
-        return route
-    return enclosing if reaches_handler(enclosing, route, path) else route
-
-
-def reaches_handler(enclosing: GatewayRoute, route: GatewayRoute, path: bytes) -> bool:
-    """Return whether an enclosing route could send its own callers where a route sends a request.
-
-    A maintenance page that anyone may see opens none of the routes inside it.
-    """
-    if not route.targets or (enclosing.admits_anyone and enclosing.respond):
-        return False
-    has_services = route.used_services <= enclosing.used_services
-    return has_services and Scope.of(enclosing).path.matches(parts_of(path))

@@ -267,6 +267,7 @@ class Routes:
         "for_calls",
         "has_hostless",
         "limited",
+        "may_narrow",
         "service_hosts",
         "with_targets",
     )
@@ -329,6 +330,13 @@ class Routes:
                     self._any_by_service.setdefault(service.lower(), _PathNode()).add(route, parts)
             if route.conditions.headers and route.policy.cors:
                 self._cors_by_header.append(route)
+        self.may_narrow = frozenset(
+            route.name
+            for service in self.with_targets
+            for route in self.by_service[service]
+            if not (route.has_targets or route.is_by_name)
+        )
+        """The routes with ``service`` that may keep the ``targets`` of another route."""
         self.service_hosts = frozenset(name.lower().encode() for name in self.by_service)
         """The hosts of all services that routes lead to, without the suffix."""
         self.call_hosts = {name.lower().encode(): name for name in sorted(self.for_calls)}

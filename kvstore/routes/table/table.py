@@ -32,7 +32,7 @@ from kvstore.routes.path_normalization import (
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance
-from kvstore.routes.table.access import NOBODY, AccessIndex, access_source, reaches_handler
+from kvstore.routes.table.access import NOBODY, AccessIndex
 from kvstore.routes.table.availability import unavailable_error
 from kvstore.routes.table.cors import preflight_error, preflight_of
 from kvstore.routes.table.matchers import PERCENT, cookie_of, has_fields, host_of, shown
@@ -187,9 +187,9 @@ class RoutingTable:
         if route is None:
             return self._by_name(host, parts, path, query, head, draw, address, health_of)
         outer = None
-        if self.routes.closed and not route.names_callers and self.access.of_route(route):
+        if self.routes.closed and self.access.of_route(route) and not route.names_callers:
             outer = self.enclosing(host, parts, head, is_public=is_public)
-        if self.routes.with_targets and not route.has_targets:
+        if route.name in self.routes.may_narrow:
             route = self.narrowed(route, host, parts, head, is_public=is_public)
         return self._by_route(
             route, path, query, head, draw, address, health_of, b"", outer, is_public
@@ -211,7 +211,7 @@ class RoutingTable:
         if not routes.by_name:
             return None
         outer = self._find_in(routes, host_of(head), _parts(head), head, is_public)
-        return outer if outer and reaches_handler(outer, route, forwarded) else None
+        return outer if outer and self.access.reaches_handler(outer, route, forwarded) else None
 
     def targets_source(
         self,
@@ -223,12 +223,10 @@ class RoutingTable:
         is_public: bool = False,
     ) -> GatewayRoute | None:
         """Return the route with ``targets`` from which a route with ``service`` takes a request."""
-        if route.has_targets or route.is_by_name or not route.targets:
+        if route.name not in self.routes.may_narrow:
             return None
-        service = route.targets[0].service
-        if service not in self.routes.with_targets:
-            return None
-        return self._find_in(self.routes.targets_subset(service), host, parts, head, is_public)
+        routes = self.routes.targets_subset(route.targets[0].service)
+        return self._find_in(routes, host, parts, head, is_public)
 
     def narrowed(
         self,
@@ -355,12 +353,14 @@ class RoutingTable:
         rewrite = route.rewrite
         forwarded = rewrite.path(path) if rewrite else path
         inherited: tuple[str, ...] = ()
-        if self.routes.closed or self.invalid:
-            inherited = self.access.inherited(route, enclosing, forwarded, head.method)
+        source = ""
+        if enclosing and self.access.reaches_handler(enclosing, route, forwarded):
+            source = enclosing.name
+            inherited = self.access.enclosed(enclosing, forwarded, head.method)
+        elif (self.routes.closed or self.invalid) and (rules := self.access.of_route(route)):
+            inherited = rules.inherited(forwarded, head.method)
         if inherited and self.invalid and (names := self.invalid.keys() & inherited):
             return _blocked_error(min(names))
-        is_enclosed = enclosing and access_source(route, enclosing, forwarded) is enclosing
-        source = enclosing.name if enclosing and is_enclosed else ""
         limited_by: tuple[str, ...] = ()
         if route.addresses or self.routes.limited:
             limited_by = self._limiting(route, head, forwarded, is_public)

@@ -24,7 +24,8 @@ def update_of(kept, site, revision=0):
 
 def test_index_follows_writes_and_deletions_and_serves_the_past(site, monkeypatch):
     monkeypatch.setattr(kept_routes, "PAGE_KEYS", 2)
-    rng, kept, values, past = random.Random(1), KeptRoutes(), {}, {}
+    rng, kept, past = random.Random(1), KeptRoutes(), {}
+    values: dict[bytes, bytes] = {}
     for step in range(25):
         for _ in range(rng.randrange(4)):
             key = b"gateway/routes/r%d" % rng.randrange(6)
