@@ -83,7 +83,7 @@ def _ownership(
 
 
 def _valid(key: bytes, stored: StoredRoute) -> GatewayRoute:
-    """Return a written route, or raise the ``ConfigError`` that says why it is invalid."""
+    """Return a written route, or raise the ``ConfigError`` with the reason why it is invalid."""
     route = stored.route
     return route if isinstance(route, GatewayRoute) else read_route(route_name(key), stored.value)
 

@@ -12,13 +12,14 @@ from kvstore.errors import Code, KvError
 from kvstore.member.console import consequences
 from kvstore.member.console.queries import PENDING_MAX, Queries
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
+from kvstore.routes.kept_routes import KeptRoutes
 from kvstore.types import LeaseTimeToLiveResponse
 
 
 async def describe(
     checks: Queries, path: str = "lease/revoke", body: bytes = b'{"ID": "1"}', seconds: float = 600
 ):
-    query = partial(consequences.describe, path, body)
+    query = partial(consequences.describe, path, body, KeptRoutes())
     return json.loads((await checks.run(query, ANONYMOUS_CALLER, seconds)).body)
 
 
