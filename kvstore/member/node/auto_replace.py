@@ -23,7 +23,7 @@ from typing import Final
 
 from kvstore.errors import ConfigError, DivergedError, LostStateError, RemovedError
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.formatting import AS_ROOT
+from kvstore.member.node.formatting import AS_ROOT, lost_data_advice
 from kvstore.member.node.identity import MemberIdentity, founding_identity
 from kvstore.member.node.membership.reconfig_check import REPLACING_VOTERS_MIN
 from kvstore.member.node.node import Environment, Node
@@ -143,7 +143,7 @@ class NodeOpener:
             if not is_blank():
                 return
             if self._known.has_lost_data:
-                advice = join.REPLACE.format(member=self._config.name)
+                advice = lost_data_advice(self._config.name)
                 message = f"this member is known to its cluster, but its log is empty: {advice}"
                 node.fail(join.LostMemberError(message, node.member_id))
                 return
@@ -192,8 +192,7 @@ class NodeOpener:
         if leftovers and config.initial_cluster_state != "existing":
             # This holds even if no peer responds. A joining member gets a new ID, so it is exempt.
             raise join.LostMemberError(
-                f"{leftovers[0]} is left over from a missing log: "
-                f"{join.REPLACE.format(member=config.name)}"
+                f"{leftovers[0]} is left over from a missing log: {lost_data_advice(config.name)}"
             )
         return self._new_node(await self._discover_identity())
 

@@ -28,6 +28,18 @@ def replacement_advice(name: str) -> str:
     )
 
 
+def lost_data_advice(name: str) -> str:
+    """Return what to do about a member that its cluster knows, but whose data is missing."""
+    return (
+        "if --data-dir names the wrong directory, or its volume is not mounted, correct that. "
+        "Otherwise the member lost its data and must not return under its old ID. Do not start it "
+        "on a copy or a volume snapshot taken before it last stopped: the cluster could silently "
+        f"lose acknowledged writes. Replace it: {replacement_advice(name)}. If no majority is "
+        "left, run 'kvstore recover' on a surviving member, or else restore a backup with "
+        "'kvstore recover --from-backup'"
+    )
+
+
 def named(roster: MemberList, member_id: int) -> str:
     """Format a member as ``member 8e9e05c52164694d (n1)``. Removed and unstarted ones have
     no name.

@@ -10,7 +10,7 @@ from kvstore.health.models import (
     EndpointStatus,
     MemberHealth,
 )
-from kvstore.member.node.startup.join import REPLACE
+from kvstore.member.node.formatting import lost_data_advice
 from tests.kvstore.health.support import (
     BAD_CERTIFICATE,
     a_cluster,
@@ -23,7 +23,7 @@ from tests.kvstore.health.support import (
 
 @pytest.mark.parametrize(
     "survivor",
-    [a_member(1, damaged_files=1, alarms=("CORRUPT",)), failing(REPLACE.format(member="n3"))],
+    [a_member(1, damaged_files=1, alarms=("CORRUPT",)), failing(lost_data_advice("n3"))],
 )
 def test_no_membership_change_is_suggested_without_a_quorum(survivor):
     for problem in problems(a_cluster(survivor, down(2), down(3), down(4), leader="")):

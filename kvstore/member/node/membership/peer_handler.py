@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
+from kvstore.member.node.formatting import lost_data_advice
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.membership.data_loss import LostMembers
 from kvstore.member.node.membership.reconciler import MembershipReconciler
@@ -178,9 +179,8 @@ class PeerHandler:
         if known is None:
             # It remains a voter until the new configuration is committed.
             return f"{self.name_of(member)}, which is about to be removed, has {state}"
-        return f"{self.name_of(member)} has {state}: it lost its data; " + join.REPLACE.format(
-            member=known.name
-        )
+        advice = lost_data_advice(known.name)
+        return f"{self.name_of(member)} has {state}: it lost its data; {advice}"
 
     def _may_be_outdated(self, member: int) -> bool:
         """Return whether a member may have reported an unused log before it published itself.

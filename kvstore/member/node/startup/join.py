@@ -15,7 +15,12 @@ import msgspec
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
-from kvstore.member.node.formatting import AS_ROOT, add_command, replacement_advice
+from kvstore.member.node.formatting import (
+    AS_ROOT,
+    add_command,
+    lost_data_advice,
+    replacement_advice,
+)
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity
 from kvstore.shared.http.addresses import host_and_port, socket_path
 from kvstore.shared.http.tls.hostnames import is_for_host
@@ -31,15 +36,6 @@ JOIN_SECONDS_MAX = 10.0
 RETRY_SECONDS = 0.5
 WITHHELD = "withheld"
 """Replaces the root hash in a view for a caller that is not about to join."""
-
-REPLACE = (
-    "if --data-dir names the wrong directory, or its volume is not mounted, correct that. "
-    "Otherwise the member lost its data and must not return under its old ID. Do not start it on "
-    "a copy or a volume snapshot taken before it last stopped: the cluster could silently lose "
-    f"acknowledged writes. Replace it: {replacement_advice('{member}')}. "
-    "If no majority is left, run 'kvstore recover' on a "
-    "surviving member, or else restore a backup with 'kvstore recover --from-backup'"
-)
 
 
 class ClusterView(msgspec.Struct, frozen=True):
@@ -200,7 +196,7 @@ def find_own_at_seed(config: ServerConfig, url: str, views: list[ClusterView]) -
 def _lost_member_error(config: ServerConfig, member_id: int, name: str) -> LostMemberError:
     return LostMemberError(
         f"member {member_id:x} ({name}) is known to its cluster, but {config.data_dir} is empty: "
-        + REPLACE.format(member=name),
+        + lost_data_advice(name),
         member_id,
     )
 

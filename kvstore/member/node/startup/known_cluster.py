@@ -19,7 +19,8 @@ import msgspec
 
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
-from kvstore.member.node.startup.join import REPLACE, ClusterView, LostMemberError, MemberQuery
+from kvstore.member.node.formatting import lost_data_advice
+from kvstore.member.node.startup.join import ClusterView, LostMemberError, MemberQuery
 from kvstore.member.node.storage.archive import remains
 from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS, layout, layout_of
 from wal.interfaces import Disk
@@ -122,7 +123,7 @@ class KnownCluster:
         if self._exists and not views:
             raise LostMemberError(
                 f"{self._config.data_dir} has no data, but an earlier start found that the cluster "
-                f"exists: {REPLACE.format(member=self._config.name)}. To create a new, empty "
+                f"exists: {lost_data_advice(self._config.name)}. To create a new, empty "
                 f"cluster instead, delete {self._path}"
             )
         return views
