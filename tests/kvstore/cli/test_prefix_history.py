@@ -103,9 +103,9 @@ def test_python_client_reads_and_restores_the_past(db, then):
     ],
 )
 def test_uncovered_revision_is_an_error(run, db, tmp_path, rules, nested, reason):
-    if nested:
-        set_policy(db, b"shop/db/")
     set_policy(db, **rules)
+    if nested:
+        assert run("policy", "set", "shop/db/", "--keep-history", "0")[0] == 0
     then = str(db.txn(then=[op.put("shop/busy", "1"), op.put("shop/calm", "1")]).revision)
     for key in ("shop/busy", "shop/busy", "shop/calm"):
         db.put(key, "2")
