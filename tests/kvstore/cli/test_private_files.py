@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from kvstore.cli.common.diff import difference
-from kvstore.types import policy_rules
 from tests.kvstore.cli.support import set_policy
 from tests.kvstore.tools.gitops.repositories import write
 from tests.support.private_keys import BODY, private_key
@@ -187,8 +186,7 @@ def test_diff_masks_a_damaged_private_key(line):
 @pytest.mark.parametrize(
     "command", ["explain web/", "explain web/ --against db/", "history --since 1h"]
 )
-def test_private_key_is_masked_if_the_member_does_not_mask_it(db, run, monkeypatch, command):
-    monkeypatch.setattr(policy_rules, "any_private_key", lambda *_: False)
+def test_private_key_is_masked_unless_revealed(db, run, command):
     db.put("web/tls", private_key())
     db.put("db/port", "1")
     assert b"BEGIN" not in run(*command.split())[1]
