@@ -291,7 +291,7 @@ def test_skipped_files_are_logged_once_and_their_keys_stay(git, db, log):
 def test_link_switched_to_another_folder_of_the_same_commit_is_applied(git, db, tmp_path):
     other = git.location.parent / "other"
     other.mkdir()
-    (other / ".kvstore.yaml").write_text(f"{SETTINGS}keys: {{port: 1}}")
+    (other / ".kvstore.yaml").write_text(f"{SETTINGS}keys: {{port: 1, db/user: app}}")
     git("add", ".")
     git("commit", "--quiet", "--message=other")
     link = tmp_path / "current"
@@ -301,7 +301,7 @@ def test_link_switched_to_another_folder_of_the_same_commit_is_applied(git, db, 
     link.unlink()
     link.symlink_to(other)
     watch.poll()
-    assert stored(db) == {"port": "1"}
+    assert stored(db) == {"port": "1", "db/user": "app"}
 
 
 @pytest.mark.parametrize("difference", [{"cluster_id": 7}, {"revision": 1}])
