@@ -77,7 +77,9 @@ def test_agent_advertises_loopback_only_as_a_last_resort(
 
 
 def test_agent_lists_the_members_with_its_default_token(monkeypatch, tmp_path):
-    monkeypatch.setattr(agent, "connect", lambda given: nullcontext(Mock(transport=given.token)))
+    monkeypatch.setattr(
+        agent, "connect_service", lambda given: nullcontext(Mock(transport=given.token))
+    )
     monkeypatch.setattr(agent, "advertised_urls", {"default": NEAR_AND_FAR}.get)
     file = Path(tmp_path, "token")
     file.write_text("default")

@@ -32,6 +32,7 @@ def test_metrics_of_all_workers_are_summed():
     assert other == counts
     other.instances[("web", "web-1")] = False
     other.revision = 811
+    counts.rejected_files, other.rejected_files = 1, 2
     assert _shown(total([counts, other])) == {
         'requests_total{route="",service="",method="GET",code="404"} 2.0',
         'requests_total{route="shop",service="web",method="GET",code="200"} 2.0',
@@ -46,6 +47,7 @@ def test_metrics_of_all_workers_are_summed():
         'open_streams{kind="websocket"} 4.0',
         "connections_open 6.0",
         "issuers_failing 0.0",
+        "rejected_files 2.0",
         "connections_rejected_total 8.0",
         "http2_broken_connections_total 0.0",
         "http2_client_resets_total 10.0",

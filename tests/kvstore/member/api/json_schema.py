@@ -19,7 +19,8 @@ KNOWN = {
     "$ref", "additionalProperties", "anyOf", "contentEncoding", "description", "enum", "format",
     "unevaluatedProperties",
     "examples", "items", "maxItems", "maxProperties", "maximum", "minItems", "minLength", "minimum",
-    "pattern", "properties", "required", "type", "x-extensible-enum", "x-go-name",
+    "pattern", "properties", "required", "type", "x-enum-varnames", "x-extensible-enum",
+    "x-go-name",
 }  # fmt: skip
 
 
