@@ -127,7 +127,7 @@ class Store:
     @property
     def history_policy_bytes(self) -> int:
         """The usage of the prefixes that keep history, which compaction may be unable to free."""
-        return sum(map(self.policies.size_of, history_prefixes(self.policies)))
+        return sum(map(self.policies.versions_size_of, history_prefixes(self.policies)))
 
     @property
     def key_count(self) -> int:
