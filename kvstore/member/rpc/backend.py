@@ -75,7 +75,7 @@ AnyRead = (
 
 
 class PendingProposal(msgspec.Struct):
-    """A command proposed for a caller. Calling the object delivers the outcome.
+    """A command proposed for a caller. ``deliver`` receives its outcome.
 
     Attributes:
         backend: The backend that proposed it.
@@ -101,10 +101,10 @@ class PendingProposal(msgspec.Struct):
     deadline: float
     metadata: WriteMetadata
 
-    def __call__(self, outcome: CommandOutcome | KvError) -> None:
+    def deliver(self, outcome: CommandOutcome | KvError) -> None:
         """Reply with the command's outcome, or retry it if its identity or policy was stale."""
         reply = self.reply
-        if isinstance(outcome, KvError):
+        if not isinstance(outcome, CommandOutcome):
             reply(self.backend.error_for(self.caller, self.deadline, outcome))
             return
         response: Any = outcome.response
@@ -285,7 +285,8 @@ class Backend:
             # Catch up first, because the alarm may just have been cleared.
             self.read(caller, reply, partial(self._propose_if_space, proposal))
             return
-        self.proposals.submit(kind, body, proposal, deadline, identity=identity, metadata=metadata)
+        deliver = proposal.deliver
+        self.proposals.submit(kind, body, deliver, deadline, identity=identity, metadata=metadata)
 
     def _propose_if_space(self, proposal: PendingProposal) -> None:
         """Keep rejected writes out of the log, whose last space is for deletes and compactions."""
@@ -295,7 +296,7 @@ class Backend:
         self.proposals.submit(
             proposal.kind,
             proposal.body,
-            proposal,
+            proposal.deliver,
             proposal.deadline,
             identity=proposal.identity,
             metadata=proposal.metadata,

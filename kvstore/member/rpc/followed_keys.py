@@ -46,19 +46,14 @@ class FollowedKeys:
         self._lock = asyncio.Lock()
         self._stream: WatchStream | None = None
         self._is_used = self._is_built = self._is_following = self._is_stopped = False
-        self._empty_revision = 0
-        """A revision at which the first prefix had no key."""
         access.backend.view.on_tick(self._tick)
 
     def is_current(self) -> bool:
-        """Return whether the index matches the store, after any quick work. This is a hot path."""
+        """Return whether the index matches the store, after any quick work."""
         if not self._is_used:
             store = self._applier.machine.store
-            if store.revision == self._empty_revision:
-                return True
             start, end = self._ranges[0]
             if not (store.known_keys(start, True, end, 1) and store.count_keys(start, end)):
-                self._empty_revision = 0 if store.dirty else store.revision
                 return True
         return self.follow()
 

@@ -17,12 +17,15 @@ class PrefixIndex:
         """The number of prefixes of each length."""
         self._lengths: list[int] = []
         """Those lengths in order. A search costs one lookup for each."""
+        self.initials: Counter[bytes] = Counter()
+        """The number of prefixes with each first byte, which is empty for the empty prefix."""
 
     def add(self, key: bytes, prefixes: Iterable[bytes]) -> None:
         """Record the prefixes that a record names."""
         for prefix in prefixes:
             if prefix not in self._keys:
                 self._keys[prefix] = set()
+                self.initials[prefix[:1]] += 1
                 self._counts[len(prefix)] += 1
                 if self._counts[len(prefix)] == 1:
                     insort(self._lengths, len(prefix))
@@ -34,6 +37,7 @@ class PrefixIndex:
             self._keys[prefix].remove(key)
             if not self._keys[prefix]:
                 del self._keys[prefix]
+                self.initials -= Counter((prefix[:1],))
                 self._counts[len(prefix)] -= 1
                 if not self._counts[len(prefix)]:
                     del self._counts[len(prefix)]

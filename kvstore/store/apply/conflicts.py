@@ -138,5 +138,5 @@ def _has_new_hint(store: Store, revision: int, bodies: Sequence[Body]) -> bool:
     return bool(hints.size_bytes) and any(
         hint_of(store, store.get(each.key)) != hint_of(store, store.get(each.key, revision))
         for each in bodies
-        if type(each) is PutRequest and each.key in hints
+        if type(each) is PutRequest and each.key in hints.keys
     )

@@ -41,13 +41,15 @@ class HintTable:
 
     Attributes:
         size_bytes: The size of all entries, including overhead.
+        keys: A live view of the keys that have entries. On hot paths, it saves a method call.
     """
 
-    __slots__ = ("_by_key", "_policies", "size_bytes")
+    __slots__ = ("_by_key", "_policies", "keys", "size_bytes")
 
     def __init__(self, policies: PolicyTable) -> None:
         self._policies = policies
         self._by_key: dict[bytes, _Entries] = {}
+        self.keys = self._by_key.keys()
         self.size_bytes = 0
 
     def __contains__(self, key: bytes) -> bool:

@@ -100,11 +100,19 @@ class WatchHub:
 
     def publish_each(self, records: Sequence[KeyValue]) -> None:
         """Deliver consecutive revisions that have one record each."""
-        if not self.watchers:
-            self._revision = records[-1].mod_revision
-            return
-        for record in records:
-            self.publish(record.mod_revision, (record,))
+        if self.watchers:
+            if self._closing:
+                self._reap(REAP_PER_PUBLISH * len(records))
+            matching = self._index.matching
+            # This is ``publish``, without a call for each unwatched record.
+            for record in records:
+                if groups := matching(record.key):
+                    ready: list[EventSink] = []
+                    self._revision = record.mod_revision
+                    self._match(record.mod_revision, record, groups, ready)
+                    for stream in ready:
+                        stream.on_ready()
+        self._revision = records[-1].mod_revision
 
     def publish_range(self, revision: int) -> None:
         """Announce a revision that is too large to match in one step.

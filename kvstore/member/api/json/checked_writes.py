@@ -10,6 +10,7 @@ from functools import partial
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.api.response import Leave, Reply
+from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 
@@ -22,6 +23,7 @@ def write_checked(
     request: _Write,
     caller: CallContext,
     reply: Reply,
+    attempts: int = PLAIN_ATTEMPTS_MAX,
 ) -> Leave | None:
     """Send a write through the engine if its key needs that, and otherwise to ``plain``."""
     write: _Write | None = request
@@ -48,7 +50,7 @@ def write_checked(
     def checked() -> None:
         service.change(t.ChangeRequest(batch=batch), caller, done)
 
-    return gate.write(decide, partial(plain, request), checked, reply)
+    return gate.write(decide, partial(plain, request), checked, reply, attempts)
 
 
 def _batch_of(request: _Write) -> t.BatchRequest:

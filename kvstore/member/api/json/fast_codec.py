@@ -315,10 +315,15 @@ def _header(header: ResponseHeader) -> str:
     revision, raft_term = header.revision, header.raft_term
     if not (cluster_id and member_id and revision and raft_term):
         return encode(header).decode("ascii")
-    return (
-        f'{{"cluster_id":"{cluster_id}","member_id":"{member_id}",'
-        f'"revision":"{revision}","raft_term":"{raft_term}"}}'
-    )
+    start, end = _around_revision(cluster_id, member_id, raft_term)
+    return f"{start}{revision}{end}"
+
+
+@lru_cache(16)
+def _around_revision(cluster_id: int, member_id: int, raft_term: int) -> tuple[str, str]:
+    """Format the fields of a header that rarely change."""
+    start = f'{{"cluster_id":"{cluster_id}","member_id":"{member_id}","revision":"'
+    return start, f'","raft_term":"{raft_term}"}}'
 
 
 def encode_put(response: PutResponse) -> bytes:

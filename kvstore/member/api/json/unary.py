@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.caller_headers import check_deadline
 from kvstore.member.api.json.checked_writes import write_checked
 from kvstore.member.api.json.decode import VALUES_MAX, decode, decode_sliced
@@ -27,9 +27,10 @@ from kvstore.member.api.response import HttpResponse, Leave, Outcome, Reply, err
 from kvstore.member.api.rpc_stats import CallCounts, CountedCalls
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
 from kvstore.member.node.sliced_task import SlicedTask
+from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types import ConfigReportRequest
+from kvstore.types import ConfigReportRequest, PutRequest
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget, Sliced
@@ -143,6 +144,28 @@ class RangeCall(UnaryCall):
         return self._get(get.key, caller, reply, is_serializable=get.serializable)
 
 
+class PutCall(UnaryCall):
+    """The Put handler, with a fast path for a checked put that the gate lets through."""
+
+    __slots__ = ("_service",)
+
+    def __init__(self, service: Service, counts: CallCounts) -> None:
+        super().__init__(service.put, decode_put, encode_put, counts, checked=self._put_checked)
+        self._service = service
+
+    def _put_checked(self, put: PutRequest, caller: CallContext, reply: Reply) -> Leave | None:
+        passed = self._service.gate.pass_put(put.key, put.value, caller)
+        if passed is None:
+            return write_checked(self._service, self._method, put, caller, reply, 0)
+        return self._method(put, passed, partial(self._written, put, caller, reply))
+
+    def _written(self, put: PutRequest, caller: CallContext, reply: Reply, result: Outcome) -> None:
+        if isinstance(result, KvError) and ErrorKind.STALE_CHECK.matches(result):
+            write_checked(self._service, self._method, put, caller, reply, PLAIN_ATTEMPTS_MAX - 1)
+        else:
+            reply(result)
+
+
 class DocumentCall(UnaryCall):
     """A handler whose requests can list a whole document, and are then decoded in slices."""
 
@@ -193,7 +216,6 @@ def unary_calls(
     """
     counted = defaultdict(CallCounts) if counted is None else counted
     hot: dict[str, tuple[_Decode, _Encode]] = {
-        "put": (decode_put, encode_put),
         "config_report": (report_decoder(values_max), encode),
         "txn": (
             partial(decode_txn, values_max=values_max),
@@ -208,6 +230,9 @@ def unary_calls(
         if row.method == "range":
             calls[row.path] = RangeCall(service, counts)
             continue
+        if row.method == "put":
+            calls[row.path] = PutCall(service, counts)
+            continue
         if row in DOCUMENT_CALLS:
             limit = max(values_max, DOCUMENT_VALUES_MAX)
             calls[row.path] = DocumentCall(service, row, limit, counts)
@@ -217,7 +242,7 @@ def unary_calls(
             _encode_any,
         )
         method = getattr(service, row.method)
-        is_write = row.method in ("put", "delete_range", "txn")
+        is_write = row.method in ("delete_range", "txn")
         calls[row.path] = UnaryCall(
             method,
             decoder,

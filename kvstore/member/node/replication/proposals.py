@@ -239,7 +239,7 @@ class Proposals:
             size = ENVELOPE_BYTES + len(bytes(data))
             if need < BASELINE and kind not in BEFORE_BASELINE:
                 need = BASELINE
-        if metadata is not NO_METADATA:
+        if metadata.message or metadata.commit or metadata.hints:
             size += len(metadata.message) + len(metadata.commit)
             for key, hint in metadata.hints:
                 size += len(key) + len(hint)

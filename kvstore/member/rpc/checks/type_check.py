@@ -68,9 +68,9 @@ class TypeCheck:
     def applies_to_put(self, key: bytes, value: bytes, reads: GateReads) -> bool:
         """Accept a whole file, and a key that has or gets a hint."""
         store = self._applier.machine.store
-        if key[-1:] == b"/":
+        if key.endswith(b"/"):
             return True
-        if key in store.hints and (current_hint(store, key) or current_type(store, key)):
+        if key in store.hints.keys and (current_hint(store, key) or current_type(store, key)):
             return True
         if value not in BOOLEANS:
             return False
@@ -116,7 +116,7 @@ class TypeCheck:
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""
         store = self._applier.machine.store
-        if replaced.key not in store.hints and not may_have_marker(replaced.value):
+        if replaced.key not in store.hints.keys and not may_have_marker(replaced.value):
             return False
         return bool(current_type(store, replaced.key))
 

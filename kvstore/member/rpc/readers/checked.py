@@ -16,6 +16,7 @@ from functools import partial
 
 from kvstore import types as t
 from kvstore.changes.layout import layouts_of
+from kvstore.member.rpc.prefix_index import PrefixIndex
 from kvstore.member.rpc.readers.definitions import DefinitionIndex
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.readers.layout import folders_under, has_keys_under, layout_folders
@@ -34,10 +35,28 @@ class CheckedReaders:
         self._access = access
         self._definitions = definitions
         self._instances = instances
+        self._applier = access.backend.applier
+        self._defined = self._running = PrefixIndex()
+        """The layers of the services, and those of the instances."""
+        self._initials: tuple[bytes, ...] = ()
+        """The first bytes of all layers, which rule out most keys in one call."""
+        self._revision = 0
+        """The revision at which these three are complete."""
 
     def may_be_read(self, key: bytes) -> bool:
         """Return whether a key may be in the layer of a service or an instance. A hot path."""
-        return self._definitions.may_be_read(key) or self._instances.may_be_read(key)
+        store = self._applier.machine.store
+        if store.revision != self._revision:
+            defined, running = self._definitions.current_layers(), self._instances.current_layers()
+            if defined is None or running is None:
+                return True
+            self._defined, self._running = defined, running
+            self._initials = (*defined.initials, *running.initials)
+            # Unpublished versions may hide the only definition or report.
+            self._revision = 0 if store.dirty else store.revision
+        return key.startswith(self._initials) and (
+            self._defined.covers(key) or self._running.covers(key)
+        )
 
     async def under(self, prefix: bytes, written: Collection[bytes] = ()) -> list[t.ConfigReader]:
         """List the readers of any key under a prefix, as if some more keys there were stored.

@@ -26,9 +26,9 @@ class DefinitionIndex:
         self._folders = PrefixIndex()
         self._followed = FollowedKeys(access, hub, tasks, (DEFINITIONS,), self._clear, self._set)
 
-    def may_be_read(self, key: bytes) -> bool:
-        """Return whether a key may be in a defined layer, or that is unknown. A hot path."""
-        return not self._followed.is_current() or self._folders.covers(key)
+    def current_layers(self) -> PrefixIndex | None:
+        """Return the folders of the defined layers, or None while they are being read."""
+        return self._folders if self._followed.is_current() else None
 
     async def under(self, prefix: bytes) -> dict[str, Definition]:
         """Return the definitions that may have a layer above or below a prefix, by name.

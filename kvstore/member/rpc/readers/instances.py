@@ -6,6 +6,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.documents.output import FORMATS
+from kvstore.member.rpc.prefix_index import PrefixIndex
 from kvstore.member.rpc.readers.report_index import ReportIndex, layers_among
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.system_access import SystemAccess
@@ -22,9 +23,9 @@ class InstanceReaders:
         self._access = access
         self._index = index
 
-    def may_be_read(self, key: bytes) -> bool:
-        """Return whether a key may be in an instance's layer. This is a hot path."""
-        return self._index.may_be_read(key)
+    def current_layers(self) -> PrefixIndex | None:
+        """Return the layers of the running instances, or None while they are being read."""
+        return self._index.current_layers()
 
     async def under(self, prefix: bytes, known: Sequence[t.ConfigReader]) -> list[t.ConfigReader]:
         """List the readers of any key under a prefix that are not among the known ones."""

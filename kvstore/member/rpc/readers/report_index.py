@@ -31,9 +31,9 @@ class ReportIndex:
         """Bring the index up to date in the background, because writes consult its layers."""
         self._followed.follow()
 
-    def may_be_read(self, key: bytes) -> bool:
-        """Return whether a key is in an instance's layer, or that is unknown. A hot path."""
-        return not self._followed.is_current() or self._layers.covers(key)
+    def current_layers(self) -> PrefixIndex | None:
+        """Return the layers of the running instances, or None while they are being read."""
+        return self._layers if self._followed.is_current() else None
 
     async def has_rejections(self) -> bool:
         """Return whether any report has an error. Raises ``KvError`` as ``keys`` does."""

@@ -5,8 +5,9 @@ The simulator's profile ``changes`` races every source. These tests fix one inte
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 from unittest import mock
 
@@ -17,10 +18,12 @@ from hypothesis import strategies as st
 from kvstore import types as t
 from kvstore.changes.attempts import DOUBTED_MAX
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.api.json.unary import unary_calls
 from kvstore.member.rpc import read_set
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
 from kvstore.member.rpc.checks.handlers import CheckHandlers
+from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.editor import DocumentEditor
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.store.apply.conflicts import ConflictCheck
@@ -28,6 +31,7 @@ from kvstore.store.mvcc.footprint import Detail, Footprint
 from tests.kvstore.member.api.rest.document_writes import before_commit
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import define, patch, ready
+from tests.kvstore.member.rpc.json_client import b64
 from tests.kvstore.member.rpc.rollouts.support import planned, start, update
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -134,9 +138,24 @@ async def test_puts_outside_layers_share_entries_and_registrations_are_unguarded
     assert not ranges.called
 
 
-@scenario(1, size=1)
-async def test_put_that_keeps_conflicting_goes_to_the_engine(cluster: Cluster) -> None:
-    client, check = RestClient(await ready(cluster)), ConflictCheck.check
+async def rest_put(host: Host) -> None:
+    assert (await RestClient(host)("PUT", "/v1/kv/app/a", b"x")).status == 201
+
+
+async def python_put(host: Host) -> None:
+    call, reply = unary_calls(host.service)["/v3/kv/put"], asyncio.Future[object]()
+    body = json.dumps({"key": b64(b"app/a"), "value": b64(b"x")}).encode()
+    host.run(call.begin, body, CallContext(is_checked=True), reply.set_result)
+    assert isinstance(await reply, t.PutResponse)
+
+
+@pytest.mark.parametrize("put", [rest_put, python_put])
+def test_put_that_keeps_conflicting_goes_to_the_engine(put: Callable[[Host], Any]) -> None:
+    run_scenario(partial(keep_conflicting, put), 1, size=1)
+
+
+async def keep_conflicting(put: Callable[[Host], Any], cluster: Cluster) -> None:
+    host, check = await ready(cluster), ConflictCheck.check
     conflicts: list[int] = []
 
     def conflict(*arguments: Any) -> Any:
@@ -150,7 +169,7 @@ async def test_put_that_keeps_conflicting_goes_to_the_engine(cluster: Cluster) -
         mock.patch("kvstore.store.apply.state_machine.is_current", return_value=False),
         mock.patch.object(ConflictCheck, "check", conflict),
     ):
-        assert (await client("PUT", "/v1/kv/app/a", b"x")).status == 201
+        await put(host)
     assert (conflicts, change.call_count) == ([0] * PLAIN_ATTEMPTS_MAX, 1)
 
 
