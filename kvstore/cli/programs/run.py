@@ -267,7 +267,9 @@ def run(
         settings["min_drain"] = options.min_drain
     registrar = _registrar(client, service, instance, settings)
     readiness = _readiness(ready, registrar, is_required=listen_probes is not None)
-    turns = _turns(options, max_down, readiness, registrar)
+    # A member of 0.14.0 groups the hosts of a service only if they name the same program.
+    program = shlex.join(options.command) if prefixes else f"service {service}"
+    turns = _turns(options, program, max_down, readiness, registrar)
     child = ChildProcess(
         stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
     )
@@ -542,7 +544,11 @@ def _registrar(
 
 
 def _turns(
-    options: RunOptions, max_down: str, readiness: Readiness | None, registrar: Registrar | None
+    options: RunOptions,
+    program: str,
+    max_down: str,
+    readiness: Readiness | None,
+    registrar: Registrar | None,
 ) -> Turns | None:
     """Return the restart turns, or None for a command that reloads in place."""
     restart_seconds = options.stop_seconds + options.min_uptime_seconds
@@ -551,7 +557,7 @@ def _turns(
     service = "" if registrar is None else registrar.name or registrar.service
     try:
         # A rejected change needs a second restart within the same turn.
-        turns = Turns(shlex.join(options.command), 2 * restart_seconds, max_down, service)
+        turns = Turns(program, 2 * restart_seconds, max_down, service)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--max-down") from error
     return None if options.reloads else turns

@@ -14,6 +14,7 @@ import kvstore
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
 from kvstore.client.settings import brief_read
 from kvstore.client.settings.config_reporter import ReportSender
+from kvstore.client.settings.turns import Turns
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.teams import add_team
 from tests.e2e.cluster import free_ports
@@ -263,3 +264,11 @@ def test_older_team_gets_its_definitions(site):
     site.client.role_revoke_permission("team-shop", own.key, own.range_end)
     assert "service-definitions/shop.web " in site.cli("team add shop --upgrade")
     assert site.client.role_get("team-shop").perm == before
+
+
+def test_hosts_name_one_program_so_that_the_previous_release_groups_them(shop):
+    with mock.patch("kvstore.cli.programs.run.Turns", wraps=Turns) as turns:
+        for host in ("web1", "web2"):
+            shop.cli(f"run --service shop --host {host} -- echo {host}")
+    first, second = (each.args[0] for each in turns.call_args_list)
+    assert first == second
