@@ -1,13 +1,15 @@
 """The checks for documents that cannot be read. They see only what their user may read."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from kvstore.client import Client, Store
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.keys import possible_prefixes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.models import Problem, warning
-from kvstore.tools.undefined_readers import find_undefined
+from kvstore.tools.undefined_readers import describe_unknown, find_undefined
 from kvstore.types import SYSTEM_PREFIX, CheckRequest, SearchPlace, calls
 from kvstore.types.readers import FAILING_SECONDS, ConfigReader
 from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
@@ -37,7 +39,9 @@ def check_documents(client: Client, skipped: list[str]) -> Iterator[Problem]:
         for start in range(0, len(folders), FOLDERS_PER_REQUEST):
             problems += _problems_of(client, folders[start : start + FOLDERS_PER_REQUEST])
     except KvError as error:
-        skipped.append(f"stored files ({error.message})")
+        is_old = is_unknown_call(error)
+        cause = "the member runs an older release; upgrade it" if is_old else error.message
+        skipped.append(f"stored files ({cause})")
     if problems:
         shown = list(map(escape_text, problems[:SHOWN_MAX]))
         if len(problems) > SHOWN_MAX:
@@ -76,12 +80,15 @@ def check_definitions(store: Store, readers: Sequence[ConfigReader]) -> Iterator
     if not (undefined := find_undefined(store, readers)):
         return
     documents = [" + ".join(map(escape_bytes, each.layers)) for each in undefined]
+    unknown = describe_unknown(chain.from_iterable(each.unknown for each in undefined))
+    commands = list(dict.fromkeys(each.command for each in undefined))
     yield warning(
         id="readers-undefined",
         title=f"Writes are not checked for the readers of {counted(len(undefined), 'document')}",
         advice=f"No service definition covers {some_of(documents)}. Define each one that a service "
-        "reads. To hide a reader that is gone, run 'kvstore readers PREFIX --forget ADDRESS'.",
-        command=" && ".join(each.command for each in undefined[:SHOWN_MAX]),
+        f"reads.{unknown} To hide a reader that is gone, run "
+        "'kvstore readers PREFIX --forget ADDRESS'.",
+        command=" && ".join(commands[:SHOWN_MAX]),
         runbook="docs/reference/documents.md#readers",
     )
 

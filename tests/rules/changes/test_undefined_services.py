@@ -59,7 +59,27 @@ def test_definition_covers_its_layers_in_order_and_its_formats(
     site, layers, format_name, arguments
 ):
     site.define("shop", "config/shop/", "hosts/{host}/")
-    readers = [t.ConfigReader(prefixes=layers.encode().split(), format=format_name)]
+    readers = [t.ConfigReader(prefixes=layers.encode().split(), format=format_name, required=True)]
     expected = [f"kvstore service add {arguments}"] if arguments else []
     assert [each.command for each in find_undefined(site.db, readers)] == expected
     assert [each.command for each in check_definitions(site.db, readers)] == expected
+
+
+def test_command_keeps_an_empty_optional_layer_and_names_what_it_cannot_know(site):
+    site.db.apply("config/shop/", {"port": 80})
+    site.rest("GET", "/v1/config?prefix=config/shop/&prefix=extra/&optional=extra/&format=env")
+    (finding,) = findings(site)
+    assert finding.result.command.endswith("--prefix extra/ --optional extra/ --format env")
+    assert "--env-separator" in repr(finding.result)
+    site.cli(finding.result.command.removeprefix("kvstore "))
+    site.rest("GET", "/v1/config?service=shop&format=env")
+
+
+def test_hosts_share_one_definition(site):
+    layers = [b"config/shop/", b"hosts/a/"], [b"config/shop/", b"hosts/b/"]
+    readers = [t.ConfigReader(prefixes=each, format="json", required=True) for each in layers]
+    (problem,) = check_definitions(site.db, readers)
+    add = "service add shop --prefix config/shop/ --prefix 'hosts/{host}/' --format json"
+    assert problem.command == f"kvstore {add}"
+    site.cli(add)
+    assert find_undefined(site.db, readers) == []
