@@ -222,9 +222,13 @@ class ClientHost:
                 return []
             raise
 
-    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
+    async def first_keys(
+        self, layer: bytes, count: int, part: tuple[bytes, bytes] | None = None
+    ) -> t.RangeResponse:
         """Read as the caller."""
-        return await self.send(calls.RANGE, t.RangeRequest(layer, prefix_end(layer), count))
+        return await self.send(
+            calls.RANGE, t.RangeRequest(*(part or (layer, prefix_end(layer))), count)
+        )
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Read the instances' reports."""

@@ -32,7 +32,7 @@ class Draft(NamedTuple):
         is_document: Whether its keys come from one document.
         is_past: Whether it returns all keys of its prefix to an earlier state.
         may_empty: Whether it may delete every key.
-        marks_layers: Whether a layer that it empties is still read, and so needs its mark.
+        retires: Whether it removes a folder, which keeps a mark only if a service requires it.
     """
 
     plan: Plan
@@ -51,7 +51,7 @@ class Draft(NamedTuple):
     is_document: bool = False
     is_past: bool = False
     may_empty: bool = True
-    marks_layers: bool = True
+    retires: bool = False
     depends_on: Collection[bytes] | None = None
 
     def batch(self) -> t.BatchRequest:

@@ -70,8 +70,10 @@ class Host(Protocol):
         A member includes those that the caller may not see, so a notice must not name them.
         """
 
-    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
-        """Read the first keys of a layer. A member does so with its own access."""
+    async def first_keys(
+        self, layer: bytes, count: int, part: tuple[bytes, bytes] | None = None
+    ) -> t.RangeResponse:
+        """Read the first keys of a layer, or of a range in it. A member uses its own access."""
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
         """Return the layers that instances read as files, if they overlap a prefix."""

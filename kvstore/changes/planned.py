@@ -92,9 +92,9 @@ def _as_planned(
 async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Draft:
     """Add the mark of each layer that the plan empties."""
     plan = draft.plan
-    if not draft.marks_layers or all(each.value is not None for each in plan.changes):
+    if all(each.value is not None for each in plan.changes):
         return draft
-    layers = await emptied_layers(host, KeyChanges.of_plan(plan.changes))
+    layers = await emptied_layers(host, KeyChanges.of_plan(plan.changes), retires=draft.retires)
     if request.for_rollout or request.rollout is not None:
         # A rollout changes only the keys under its prefix.
         layers = [each for each in layers if each.startswith(plan.prefix)]
@@ -181,6 +181,8 @@ async def _check(
     change = Change(host, request, writes, draft.batch(), draft, exemptions)
     findings = await run_checks(change)
     response.transactions = len(change.transactions)
+    # A caller that writes the plan itself learns from these that it needs the engine.
+    response.hints = list(change.retyped)
     _mask_exposed(request, findings, response)
     decide(change, findings, response)
     return change

@@ -148,7 +148,7 @@ class AsyncStore(AsyncScope):
         """Run a transaction atomically. The result is truthy if all conditions held."""
         if not force:
             await self._keys.check_txn(when, then, otherwise)
-        with attributed(message):
+        with checked(message, force=force):
             return await self._keys.txn(when, then, otherwise)
 
     def children(

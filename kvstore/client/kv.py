@@ -117,6 +117,7 @@ class KeyOperations:
                 await check_neighbors(self._transport.invoke, request, force="force=True")
             elif (put := each.request_put) is not None and put.key.startswith(DEFINITIONS):
                 written_definition(put)
+        # A member of 0.14.0 checks only a transaction's first operation.
         if any(map(changes_gateway, operations)):
             batch = t.BatchRequest(list(when), _gateway_changes(then), _gateway_changes(otherwise))
             try:

@@ -10,7 +10,7 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
 """
 
 from kvstore.client.rpc.lease import keep_alive
-from kvstore.client.transport.attribution import has_message, is_emergency
+from kvstore.client.transport.attribution import checked, has_message, is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.order import BACKOFF_MAX, EndpointOrder, jittered
@@ -42,6 +42,7 @@ __all__ = [
     "SettingsFiles",
     "Transport",
     "async_store_factory",
+    "checked",
     "describe_error",
     "error_from_response",
     "has_message",

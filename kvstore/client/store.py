@@ -206,7 +206,7 @@ class Store(BlockingScope):
             when: The conditions, such as ``op.at_revision(key, revision)``.
             then: The operations to run if all conditions hold, such as ``op.put(key, value)``.
             otherwise: The operations to run if any condition fails.
-            force: Skip the checks of a folder's neighbors, and of keys under ``gateway/``.
+            force: Write exactly these operations, without the checks of a change.
             message: The reason for the change.
 
         Examples:
@@ -215,7 +215,7 @@ class Store(BlockingScope):
         """
         if not force:
             run(self._keys.check_txn(when, then, otherwise))
-        with attributed(message):
+        with checked(message, force=force):
             return run(self._keys.txn(when, then, otherwise))
 
     def children(self, prefix: Data = "", *, separator: Data = "/", revision: int = 0) -> Children:

@@ -11,6 +11,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.host import Host
+from kvstore.changes.layout import BASE_LAYER, is_own_layer
 from kvstore.client import prefix_end
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes
@@ -20,13 +21,16 @@ MARKERS_MAX: Final = 256
 """How many leftover type markers an emptied layer may have."""
 
 
-async def emptied_layers(host: Host, writes: KeyChanges) -> list[bytes]:
-    """Return the layers whose last properties some writes delete by name.
+async def emptied_layers(host: Host, writes: KeyChanges, *, retires: bool = False) -> list[bytes]:
+    """Return the layers that need a mark, because some writes delete their last properties.
 
-    Deleting a range retires a layer instead. Layers that the caller may not mark are omitted.
+    Deleting a range retires a layer instead, unless a service that remains requires it. With
+    ``retires``, so do other writes. Layers that the caller may not mark are omitted.
     """
-    if not writes.deletes or any(each.range_end for each in writes.deletes):
+    if not writes.deletes:
         return []
+    if retires or any(each.range_end for each in writes.deletes):
+        return await _still_required(host, writes)
     deleted = sorted(each.key for each in writes.deletes)
     layers: set[bytes] = set()
     for each in await host.readers(common_prefix(deleted)):
@@ -58,6 +62,54 @@ def mark_notice(layer: bytes) -> t.Notice:
 def marked_layers(response: t.ChangeResponse) -> list[bytes]:
     """Return the layers whose marks the engine adds to a change."""
     return [each.key for each in response.notices if each.kind == t.NoticeKind.PLAN and each.key]
+
+
+async def _still_required(host: Host, writes: KeyChanges) -> list[bytes]:
+    """Return the cleared layers that a service requires after a main layer that keeps keys."""
+    mains: dict[bytes, set[bytes]] = {}
+    for reader in await host.readers(t.CheckRequest(deletes=writes.deletes).common_prefix):
+        if reader.service:
+            main, *later = _own_layers(reader)
+            for layer in later:
+                if layer not in reader.optional and any(writes.deleted_under(layer)):
+                    mains.setdefault(layer, set()).add(main)
+    forbidden = await host.forbidden(sorted(mains)) if mains else set()
+    cleared: list[bytes] = []
+    for layer in sorted(mains.keys() - forbidden, reverse=True):
+        if any(each.startswith(layer) for each in cleared) or await _keeps_keys(
+            host, writes, layer
+        ):
+            continue
+        if not (await host.first_keys(layer, 1)).kvs:
+            continue
+        for main in sorted(mains[layer]):
+            if await _keeps_keys(host, writes, main):
+                cleared.append(layer)
+                break
+    return cleared
+
+
+def _own_layers(reader: t.ConfigReader) -> list[bytes]:
+    """Return a service's layers from its main one on: that of its name, or the first but base."""
+    layers, name = reader.prefixes, reader.service.encode()
+    for position, layer in enumerate(layers):
+        if name in layer.split(b"/") and not is_own_layer(layer):
+            return layers[position:]
+    return [each for each in layers if each != BASE_LAYER.encode()] or layers
+
+
+async def _keeps_keys(host: Host, writes: KeyChanges, layer: bytes) -> bool:
+    """Return whether a layer has keys after some writes, reading only between their deletions."""
+    if writes.written(layer):
+        return True
+    start, end = layer, prefix_end(layer)
+    for low, high in (*sorted(writes.deleted_under(layer)), (end, end)):
+        if start < low:
+            page = await host.first_keys(layer, MARKERS_MAX, (start, low))
+            if page.more or has_keys((each.key, each.value) for each in page.kvs):
+                return True
+        start = max(start, high)
+    return False
 
 
 def _under(sorted_keys: Sequence[bytes], layer: bytes) -> Sequence[bytes]:

@@ -77,7 +77,7 @@ async def _masking_in_parts(host: Host, request: t.CheckRequest) -> list[t.Notic
 
 def _retyped_notice(hint: t.KeyHint) -> t.Notice:
     text = (
-        f"{escape_bytes(hint.key)} has its type from a value that this change deletes, so the "
+        f"{escape_bytes(hint.key)} has its type from a value that this change removes, so the "
         "change records that type"
     )
     return t.Notice.info(NoticeKind.PLAN, text)

@@ -4,7 +4,8 @@ They need no plan, and so no read permission. Only what their checks have read c
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
@@ -31,6 +32,10 @@ async def run_batch(
     # Deleting the key that equals a layer's prefix is how its mark is removed.
     emptied = await emptied_layers(host, writes)
     marks = [each for each in emptied if t.DeleteRangeRequest(each) not in writes.deletes]
+    # A transaction must not put a key that it deletes, and only an outer range can be split.
+    nested = [each for each in (batch.success if holds else batch.failure) if each.request_txn]
+    inner = KeyChanges.of_operations(list(nested_operations(nested)))
+    marks = [each for each in marks if not _deletes_mark(inner, each)]
     change = Change(host, request, writes, batch, marks=marks)
     decide(change, await run_checks(change), response)
     response.hints = _attachable(change.hints, batch)
@@ -40,11 +45,12 @@ async def run_batch(
     response.transactions = 1
     if not request.dry_run:
         branch = batch.success if holds else batch.failure
-        marked = [*branch, *(_put_if_new(host, each) for each in marks)]
+        parts = [_around(each, marks) for each in branch]
+        marked = [*chain(*parts), *(_mark(host, writes, each) for each in marks)]
         batch = replace(batch, success=marked) if holds else replace(batch, failure=marked)
         response.result = await _write(host.send, change.with_retyped(batch, on_success=holds))
         if response.result.succeeded == holds:
-            del response.result.responses[len(branch) :]
+            response.result.responses = _joined(response.result.responses, parts)
         assert response.result.header is not None, "response has no header"
         response.revision = response.result.header.revision
     return True
@@ -58,11 +64,47 @@ def _attachable(hints: Iterable[t.KeyHint], batch: t.BatchRequest) -> list[t.Key
     return [each for each in hints if each.key in keys and counts[each.key] == 1]
 
 
-def _put_if_new(host: Host, key: bytes) -> t.RequestOp:
+def _deletes_mark(writes: KeyChanges, layer: bytes) -> bool:
+    return any(low == layer for low, _ in writes.deleted_under(layer))
+
+
+def _around(operation: t.RequestOp, marks: Sequence[bytes]) -> list[t.RequestOp]:
+    """Split the deletion of a range so that it spares some marks."""
+    delete = operation.request_delete_range
+    if delete is None or not delete.range_end:
+        return [operation]
+    parts, start = [], delete.key
+    for mark in sorted(marks):
+        if _deletes_mark(KeyChanges(deletes=[delete]), mark):
+            if start < mark:
+                parts.append(replace(delete, key=start, range_end=mark))
+            start = mark + b"\0"
+    parts.append(replace(delete, key=start))
+    return [t.RequestOp(request_delete_range=each) for each in parts]
+
+
+def _joined(
+    responses: Iterable[t.ResponseOp], parts: Sequence[Sequence[t.RequestOp]]
+) -> list[t.ResponseOp]:
+    """Return one response for each of the caller's operations."""
+    remaining, joined = iter(responses), []
+    for each in parts:
+        first, *others = islice(remaining, len(each))
+        for other in filter(None, (it.response_delete_range for it in others)):
+            assert first.response_delete_range is not None, "only a deletion is split"
+            first.response_delete_range.deleted += other.deleted
+            first.response_delete_range.prev_kvs += other.prev_kvs
+        joined.append(first)
+    return joined
+
+
+def _mark(host: Host, writes: KeyChanges, key: bytes) -> t.RequestOp:
     is_new = t.Compare(target=t.CompareTarget.VERSION, key=key, version=0)
     put = t.RequestOp(request_put=t.PutRequest(key))
-    # A condition needs read permission.
-    return t.RequestOp(request_txn=t.TxnRequest([is_new], [put])) if host.may_read(key) else put
+    # A condition needs read permission, and a value that a range deletes must not stay.
+    if _deletes_mark(writes, key) or not host.may_read(key):
+        return put
+    return t.RequestOp(request_txn=t.TxnRequest([is_new], [put]))
 
 
 async def _write(send: Send, batch: t.BatchRequest) -> t.TxnResponse:

@@ -77,8 +77,7 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
         checks_whole=False,
         exemptions=BESIDE_ROLLOUTS,
         too_large=_too_large,
-        # Moving a folder retires it.
-        marks_layers=not copy.is_folder,
+        retires=copy.is_folder,
     )
 
 

@@ -47,7 +47,11 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
             ErrorKind.SOURCE_NOT_FOUND, f"no change of {escape_bytes(name)} is known{advice}"
         )
 
-    keys = [subject_of(each.key) for each in await changes_of(host, last.revision)]
+    keys = [
+        subject_of(each.key)
+        for each in await changes_of(host, last.revision)
+        if _is_covered(each.key, prefix, is_key=is_key) or not _only_records_type(each)
+    ]
     # After a compaction, a later deletion may be unknown.
     state = t.PrefixStateRequest(prefix, last.revision, limit=1, for_revert=True)
     if not is_key and (warnings := (await host.send(calls.PREFIX_STATE, state)).warnings):
@@ -75,6 +79,14 @@ async def _latest(host: Host, prefix: bytes, *, is_key: bool) -> t.KeyVersion | 
 
 def _is_covered(key: bytes, prefix: bytes, *, is_key: bool) -> bool:
     return key == prefix if is_key else key.startswith(prefix)
+
+
+def _only_records_type(change: t.KeyChange) -> bool:
+    """Check whether a change is one that keeps an override's type when its base is removed."""
+    old, new = change.previous, change.written
+    if old is None or new is None or old.deleted or new.deleted:
+        return False
+    return (old.value, old.lease) == (new.value, new.lease) and bool(new.type) and not old.type
 
 
 def _follows_lease(change: t.KeyChange) -> bool:

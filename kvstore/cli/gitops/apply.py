@@ -195,7 +195,7 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
     if yes:
         retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
         with committer.reporting(planned.request.prefix) as progress:
-            revision = planned.write_checked(Store(client.transport), retry, progress)
+            revision = planned.write_parts(Store(client.transport), retry, progress)
     else:
         # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())

@@ -31,7 +31,7 @@ from kvstore.cli.rollout.options import optional_rollout
 from kvstore.client import Client, Item, Store, op
 from kvstore.client.lowlevel import run
 from kvstore.errors import KvError
-from kvstore.types import BatchRequest, KeyHint
+from kvstore.types import BatchRequest
 from kvstore.util.quoting import escape_line
 lazy from kvstore.changes.checks.table import is_correctable
 lazy from kvstore.cli.keys.edit_prefix import PrefixEditing
@@ -134,8 +134,8 @@ class Editing:
         batch = BatchRequest(success=[op.put(self._key, value)])
         try:
             check = batch_change(batch, force=self._force, unmask=self._unmask, dry_run=True)
-            hints = make_change(self._store.transport, check).hints
-            revision, newer = self._session.with_message(partial(self._save, value, hints))
+            make_change(self._store.transport, check)
+            revision, newer = self._session.with_message(partial(self._save, value))
         except KvError as error:
             if not is_correctable(error):
                 raise
@@ -155,10 +155,11 @@ class Editing:
         self._item = newer
         return False
 
-    def _save(self, value: bytes, hints: list[KeyHint]) -> Saved:
+    def _save(self, value: bytes) -> Saved:
         """Store a value, unless the key's value changed during the edit."""
+        change = partial(batch_change, force=self._force, unmask=self._unmask)
         while True:
-            saved = save(self._store, self._key, value, self._item, hints)
+            saved = save(self._store, self._key, value, self._item, change)
             old, newer = self._item, saved.newer
             if newer is None or old is None or newer.value != old.value:
                 return saved

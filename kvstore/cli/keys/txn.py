@@ -37,6 +37,7 @@ from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.cli.rollout.options import ROLLOUT_OPTIONS
 from kvstore.client import Client
+from kvstore.client.lowlevel import checked
 from kvstore.util.text_encoding import decode_text
 
 _RESULTS: Final = {
@@ -125,7 +126,8 @@ def txn(
         response = run_change(client.transport, change()).result
         assert response is not None, "a batch has a result"
     else:
-        response = client.txn(request.compare, request.success, request.failure)
+        with checked("", force=force or unmask):
+            response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
 
 

@@ -107,7 +107,7 @@ class ApplyLoop:
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
-            revision = planned.write_checked(self._store, self._retry, self._log_progress)
+            revision = planned.write_parts(self._store, self._retry, self._log_progress)
             self._revision = revision or self._commit(planned)
         planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"

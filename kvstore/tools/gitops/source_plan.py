@@ -14,12 +14,9 @@ from kvstore import types as t
 from kvstore.changes.client import Progress, RejectedError, Retry, run_change, write_in_parts
 from kvstore.changes.folders.file_warnings import missed_file_warning, whole_file_command
 from kvstore.changes.plan import Plan
-from kvstore.changes.send import send_batch
 from kvstore.changes.sources.keys import keys_source
 from kvstore.client import Store
-from kvstore.client.lowlevel import run
 from kvstore.documents.planning.baseline import is_origin
-from kvstore.documents.planning.changes import batch_of
 from kvstore.documents.planning.safeguards import ignored_files
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import KvstoreError
@@ -72,18 +69,16 @@ class SourcePlan(NamedTuple):
         """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
 
-    def write_checked(self, store: Store, retry: Retry, progress: Progress) -> int | None:
-        """Write the changes that the engine has just checked, to avoid planning them twice.
+    def write_parts(self, store: Store, retry: Retry, progress: Progress) -> int | None:
+        """Write a plan of several transactions that was just checked, to avoid planning it twice.
 
         Returns:
-            Their revision, or None if ``commit_request`` is needed: a key of a single transaction
-            has changed, or an earlier attempt lost its response.
+            Its revision, or None if ``commit_request`` is needed: only the engine makes a change
+            atomic with its checks, and records the types of other keys.
         """
-        if self.preview.transactions > 1:
-            return write_in_parts(store.transport, self.plan.changes, retry, progress)
-        batch = batch_of(self.plan.changes, [each.condition() for each in self.plan.changes])
-        written = retry(lambda: run(send_batch(store.transport.invoke, batch, idempotent=True)))
-        return written.header.revision if written.succeeded else None
+        if self.preview.transactions <= 1 or self.preview.hints:
+            return None
+        return write_in_parts(store.transport, self.plan.changes, retry, progress)
 
     def record(self, warn: Callable[[str], None], *, is_applied: bool) -> None:
         """Update an export's baseline, so that these changes do not count as someone else's."""

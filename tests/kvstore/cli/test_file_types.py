@@ -250,7 +250,9 @@ def store_marked(db, text: str) -> None:
     layer = layer_of("a.yaml", text)
     old = stored(db)
     puts = [op.put(f"app/{key}", value) for key, value in layer.items() if old.get(key) != value]
-    db.txn(then=[*puts, *(op.delete(f"app/{key}") for key in old.keys() - layer.keys())])
+    db.txn(
+        then=[*puts, *(op.delete(f"app/{key}") for key in old.keys() - layer.keys())], force=True
+    )
 
 
 def numbered(count: int, value: object) -> str:
@@ -284,7 +286,7 @@ def test_markers_do_not_count_toward_the_operation_limit(run, db):
     assert db.txn(then=markers[1:])
     for operations in (markers, [markers[0], *(op.put(f"b/{n}", "") for n in range(129))]):
         with pytest.raises(KvError, match="too many operations"):
-            db.txn(then=operations)
+            db.txn(then=operations, force=True)
 
 
 @pytest.mark.long

@@ -330,7 +330,7 @@ def test_apply_makes_two_calls_and_diff_makes_one(folder, run, db, monkeypatch):
     monkeypatch.setattr(db.transport, "invoke", counting)
     assert (run("diff", str(folder))[0], made) == (1, [calls.CHANGE])
     made.clear()
-    assert (run("apply", "--yes", str(folder))[0], made) == (0, [calls.CHANGE, calls.BATCH])
+    assert (run("apply", "--yes", str(folder))[0], made) == (0, [calls.CHANGE, calls.CHANGE])
 
 
 def test_unattended_apply_never_overwrites_a_change_after_its_dry_run(folder, run, db, monkeypatch):
@@ -338,7 +338,7 @@ def test_unattended_apply_never_overwrites_a_change_after_its_dry_run(folder, ru
     invoke = db.transport.invoke
 
     async def racing(row, *arguments, **options):
-        if row is calls.BATCH:
+        if row is calls.CHANGE and not arguments[0].dry_run:
             await invoke(calls.PUT, PutRequest(b"config/port", b"theirs"))
         return await invoke(row, *arguments, **options)
 

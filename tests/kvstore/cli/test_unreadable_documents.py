@@ -100,10 +100,11 @@ def test_put_del_and_apply_name_the_reader_that_they_break(apply, db, run):
     assert run("put", "prod/path", "/", "--force")[2].startswith(warning)
     assert run("del", "prod/path")[2] == ""
     assert "marks it as empty" in run("del", "--dry-run", "prod/server/host")[2]
-    errors = run("del", "--dry-run", "--prefix", "prod/")[2]
-    assert (errors.startswith(warning), "no keys under prod/" in errors) == (True, True)
-    assert run("service", "add", "job", "--prefix=prod/", "--optional=prod/")[0] == 0
-    assert "with this change, prod/ has no keys" in run("del", "--dry-run", "--prefix", "prod/")[2]
+    assert "marks it as empty" in run("del", "--dry-run", "--prefix", "prod/")[2]
+    errors = run("del", "--dry-run", "--prefix", "shop/")[2]
+    assert (errors.startswith(warning), "no keys under shop/" in errors) == (True, True)
+    assert run("service", "add", "job", "--prefix=shop/", "--optional=shop/")[0] == 0
+    assert "with this change, shop/ has no keys" in run("del", "--dry-run", "--prefix", "shop/")[2]
     assert apply("home: /", options=["--force"])[2].count(warning) == 1
 
 

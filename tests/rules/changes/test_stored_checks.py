@@ -23,7 +23,9 @@ def store(site):
     """Store a service in the layout, without a definition or a reader."""
     site.db.apply(SHOP, {"debug": True, "port": 80, "db": {"host": "a", "pin": "1"}, "tls": None})
     site.client.policy_set(t.Policy(b"config/shop/db/pin", secret=True))
-    site.db.txn(then=[op.put(LOCAL + "debug", "false"), op.put("config/plain/port", "80")])
+    site.db.txn(
+        then=[op.put(LOCAL + "debug", "false"), op.put("config/plain/port", "80")], force=True
+    )
 
 
 LAYOUT = Rule(
@@ -79,7 +81,9 @@ def test_rule(row, site):
 def test_override_keeps_its_type_when_a_whole_file_loses_the_property(site):
     upload = f"/v1/config?prefix={SHOP}&format=json&whole&prune=true"
     site.rest("PUT", upload, {"port": 80, "db": {"size": 1}, "name": "a"})
-    site.db.txn(then=[op.put(LOCAL + "port", "81"), op.put(LOCAL + "db", '{"size": 2}')])
+    site.db.txn(
+        then=[op.put(LOCAL + "port", "81"), op.put(LOCAL + "db", '{"size": 2}')], force=True
+    )
     site.rest("PUT", upload, {"name": "a"})
     assert site.rest("GET", READ) == {"name": "a", "port": 81, "db": {"size": 2}}
 

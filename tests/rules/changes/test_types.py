@@ -218,7 +218,7 @@ def test_etcd_api_creates_any_override(site):
     with_documents(site)
     site.db.put("prod/", "")
     site.define("shop", "shop/", "prod/")
-    site.db.txn(then=[op.put("prod/debug", "off")])
+    site.db.txn(then=[op.put("prod/debug", "off")], force=True)
     assert site.contents()["prod/debug"] == "off"
 
 

@@ -1,4 +1,4 @@
-"""The Python client's writes of one key, which it marks with the header ``X-Kvstore-Check``.
+"""The Python client's writes, which it marks with the header ``X-Kvstore-Check``.
 
 Only the member knows a key's type and readers, so the client cannot choose the engine itself.
 Without the header, as from etcd's clients, a write is always made as it is.
@@ -10,9 +10,11 @@ from functools import partial
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.api.response import Leave, Reply
-from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
+from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX, Gate
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
+from kvstore.store.mvcc.validation import check_txn
+from kvstore.types.batch import nested_operations
 
 type _Write = t.PutRequest | t.DeleteRangeRequest | t.TxnRequest
 
@@ -25,15 +27,9 @@ def write_checked(
     reply: Reply,
     attempts: int = PLAIN_ATTEMPTS_MAX,
 ) -> Leave | None:
-    """Send a write through the engine if its key needs that, and otherwise to ``plain``."""
-    write: _Write | None = request
-    if isinstance(request, t.TxnRequest):
-        first = request.success[0] if request.success else t.RequestOp()
-        write = first.request_put or first.request_delete_range
-    if not isinstance(write, t.PutRequest | t.DeleteRangeRequest):
-        return plain(request, caller, reply)
+    """Send a write through the engine if a key needs that, and otherwise to ``plain``."""
     gate, batch = service.gate, _batch_of(request)
-    decide = partial(gate.pass_all, batch.success[:1], caller)
+    decide = partial(_pass_batch, gate, batch, caller)
     if isinstance(request, t.PutRequest):
         decide = partial(gate.pass_put, request.key, request.value, caller)
 
@@ -48,9 +44,21 @@ def write_checked(
             reply(only.response_put or only.response_delete_range)
 
     def checked() -> None:
-        service.change(t.ChangeRequest(batch=batch), caller, done)
+        try:
+            # The engine's batch has higher limits than a transaction.
+            if isinstance(request, t.TxnRequest):
+                check_txn(request, service.handlers.backend.config.max_txn_ops)
+        except KvError:
+            plain(request, caller, reply)
+            return
+        # The client has asked for ``all_keys`` when it built the operation.
+        service.change(t.ChangeRequest(batch=batch, all_keys=True), caller, done)
 
     return gate.write(decide, partial(plain, request), checked, reply, attempts)
+
+
+def _pass_batch(gate: Gate, batch: t.BatchRequest, caller: CallContext) -> CallContext | None:
+    return gate.pass_all(list(nested_operations([*batch.success, *batch.failure])), caller)
 
 
 def _batch_of(request: _Write) -> t.BatchRequest:

@@ -73,7 +73,7 @@ class OverrideCheck:
     async def find_untyped(
         self, before: Sequence[t.ConfigLayer], after: Sequence[t.ConfigLayer]
     ) -> dict[bytes, str]:
-        """Return the hints that keep each override's type, once the value below it is gone."""
+        """Return the hints that keep each override's type, once the value below it lacks it."""
         if sum(bool(layer.items) for layer in before) < 2:
             return {}
         old = await self._search(before, "json", lambda settings, _: settings)
@@ -145,10 +145,14 @@ class OverrideCheck:
     ) -> dict[bytes, str]:
         items = {key: item for key, item in _untyped_items(layers) if key not in self._written}
         new = {each.keys[0]: each for each in _all_values(after, limit)}
-        remaining = {(each.keys[0], each.name) for each in _all_values(after, limit)}
-        # A value that is still there was retyped on purpose, and its overrides follow it.
+        remaining = {(each.keys[0], each.name): each.value for each in _all_values(after, limit)}
         typed = (each for each in _all_values(before, limit) if each.keys[0] not in items)
-        removed = (each for each in typed if (each.keys[0], each.name) not in remaining)
+        removed = (
+            each
+            for each in typed
+            if (place := (each.keys[0], each.name)) not in remaining
+            or _takes_type_away(each.value, remaining[place])
+        )
         gone = {*dotted_prefixes(each.name.encode(errors="replace")) for each in removed}
         hints: dict[bytes, str] = {}
         for old in _all_values(before, limit):
@@ -191,6 +195,11 @@ def _all_values(settings: Sequence[Setting], limit: TimeLimit) -> Iterator[Setti
     for setting in settings:
         limit.tick()
         yield from (setting, *setting.overrides)
+
+
+def _takes_type_away(old: object, new: object) -> bool:
+    """Check for a new type, such as null. Overrides follow a value that becomes a string."""
+    return type(new) is not str and _kind_of(new) != _kind_of(old)
 
 
 def _kind_of(value: object) -> str:

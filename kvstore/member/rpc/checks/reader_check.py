@@ -125,7 +125,10 @@ class _ReaderCheck:
             retyped |= verdict.retyped
             if await self._may_confirm_guess(shared):
                 verdict = verdict._replace(problem=HIDDEN, was_served=True)
-            if group[0].is_layout or not (effect := self._effect(group[0], verdict, source.layers)):
+            if group[0].is_layout:
+                continue
+            cause = await self._cause(verdict, source) if verdict.problem else ""
+            if not (effect := self._effect(group[0], verdict, source.layers, cause)):
                 continue
             line = f"{self._subject(group)}: {effect}"
             # Deleting a whole layer is how a service is retired.
@@ -158,6 +161,15 @@ class _ReaderCheck:
                 self._cache.put(name, version, verdict, len(repr((selection, verdict))))
             self._known[selection] = verdict
         return self._known[selection]
+
+    async def _cause(self, verdict: Verdict, built: _Selection) -> str:
+        """Return a document's problem, if the layers that the caller may read have it alone."""
+        may_read = self._visibility.may_read
+        layers = tuple(it if it == OMITTED or may_read([it]) else OMITTED for it in built.layers)
+        if layers != built.layers:
+            verdict = await self._verdict(built._replace(layers=layers))
+        is_known = verdict.problem and verdict.was_served
+        return verdict.problem.removeprefix("kvstore: ") if is_known else HIDDEN
 
     def _affected(self, budget: Budget) -> Sliced[list[_Group]]:
         """Return the readers of the changed layers about which the caller may learn."""
@@ -221,7 +233,7 @@ class _ReaderCheck:
         names = some_of([self._visibility.reader(each).display_name for each in group])
         return f"{names} {'read' if group[1:] else 'reads'} {source}"
 
-    def _effect(self, reader: t.ConfigReader, verdict: Verdict, built: Layers) -> str:
+    def _effect(self, reader: t.ConfigReader, verdict: Verdict, built: Layers, cause: str) -> str:
         """Describe any harm to a reader, from the verdict about some of its layers."""
         may_read = self._visibility.may_read(each for each in built if each != OMITTED)
         emptied = [each for each in verdict.emptied if self._visibility.may_read([each])]
@@ -230,8 +242,7 @@ class _ReaderCheck:
             reason = _describe_emptied(shown) if shown else HIDDEN
             return f"with this change, reading it fails: {reason}"
         if verdict.problem and verdict.was_served:
-            reason = verdict.problem.removeprefix("kvstore: ") if may_read else HIDDEN
-            return f"with this change, reading it fails: {reason}"
+            return f"with this change, reading it fails: {cause}"
         if emptied:
             return f"with this change, {some_of(list(map(key_text, emptied)))} has no keys"
         merge = _describe_merge(verdict.surprises, may_read=may_read)

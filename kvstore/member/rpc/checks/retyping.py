@@ -1,4 +1,4 @@
-"""Keeps the type of an override when the value that it inherits the type from is deleted.
+"""Keeps the type of an override when the value that it inherits the type from is removed.
 
 Without its base ``debug: true``, the override ``false`` would become the string ``"false"``, which
 programs take for true. The engine records the type in the same revision, if the caller may.
@@ -41,7 +41,7 @@ async def keep_types(
             continue
         problems.append(
             f"{key_text(writes.shown(key))} is {KIND_DESCRIPTIONS[Hint.decode(hint).kind]} only "
-            "because it overrides a value that this change deletes, so documents would have it as "
+            "because it overrides a value that this change removes, so documents would have it as "
             f"a string. The change cannot record its type, because {obstacle}; first delete that "
             "override, or set it with a file or a patch"
         )

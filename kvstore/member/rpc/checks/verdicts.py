@@ -12,7 +12,6 @@ from kvstore.documents.variable_names import SEPARATOR, with_separator
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.checks.changed_layers import OMITTED, ChangedLayers, Layers
 from kvstore.member.rpc.checks.overrides import Misfit, OverrideCheck
-from kvstore.member.rpc.checks.same_type import may_be_container
 from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.document_reads.snapshot import Values
@@ -114,15 +113,14 @@ class Verdicts:
     ) -> dict[bytes, str]:
         # The overrides of a retired layer need no types.
         kept = [each for each in before.layers if each.prefix not in emptied]
-        if not any(map(self._may_lose_property, [each for each in kept if each.items][:-1])):
+        if not any(map(self._may_lose_type, [each for each in kept if each.items][:-1])):
             return {}
         return await self._overrides.find_untyped(kept, after.layers)
 
-    def _may_lose_property(self, layer: t.ConfigLayer) -> bool:
+    def _may_lose_type(self, layer: t.ConfigLayer) -> bool:
         changed = self._changed
         return changed.is_changed(layer.prefix) and any(
-            changed.deleted.covers_key(key := layer.prefix + item.key)
-            or (key in changed.puts and may_be_container(item.value))
+            changed.deleted.covers_key(key := layer.prefix + item.key) or key in changed.puts
             for item in layer.items
         )
 

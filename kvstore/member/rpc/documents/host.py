@@ -282,9 +282,11 @@ class MemberHost:
         self.is_quick &= len(readers) <= QUICK_ITEMS_MAX
         return readers
 
-    async def first_keys(self, layer: bytes, count: int) -> t.RangeResponse:
+    async def first_keys(
+        self, layer: bytes, count: int, part: tuple[bytes, bytes] | None = None
+    ) -> t.RangeResponse:
         """Read the first keys of a layer, whatever the caller's permissions."""
-        request = t.RangeRequest(layer, prefix_end(layer), count)
+        request = t.RangeRequest(*(part or (layer, prefix_end(layer))), count)
         self._record(request)
         page = await on_loop(partial(self._parts.access.read, request))
         self.is_quick &= _is_short(page)

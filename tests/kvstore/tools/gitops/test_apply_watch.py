@@ -169,7 +169,7 @@ def test_store_error_is_logged_once_and_retried(git, db, log, monkeypatch):
         raise ErrorKind.PERMISSION_DENIED.error()
 
     with monkeypatch.context() as patch:
-        patch.setattr("kvstore.tools.gitops.source_plan.send_batch", reject)
+        patch.setattr("kvstore.tools.gitops.apply_watch.run_change", reject)
         watch.poll()
         watch.poll()
     assert len(log.messages) == 1

@@ -172,7 +172,8 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         await define(host, "shop", caller=root, formats=("env",), optional=("base/",))
         (warning,) = await patch(RestClient(host, dev), "base/&dry_run&force", {"path": "/"})
         assert warning.startswith("service (hidden) reads base/ + (hidden) in env format: ")
-        assert "PATH" not in warning
+        assert "PATH" in warning, "the cause lies in a layer that the caller may read"
+        assert "prod/" not in warning
         probe = t.CheckRequest([t.PutRequest(b"base/path", b"/")], is_planned=True)
         assert texts(await host.call("check", probe, guest)) == []
 
