@@ -428,6 +428,8 @@ class AsyncTransport(Failover[AsyncEndpoint]):
                 # After any other failure of another task's login, try again from this task.
                 if is_mine or error == ErrorKind.AUTH_FAILED.error():
                     raise
+            # Awaiting a finished login does not yield, and its callback may still be pending.
+            await asyncio.sleep(0)
         return login.token
 
     def _logged_in(self, login: Login, task: asyncio.Task[str]) -> None:

@@ -141,6 +141,23 @@ async def test_failed_login_is_retried_by_the_next_task(transport):
     assert len(asked) == 2
 
 
+@pytest.mark.timeout(30)
+async def test_task_that_arrives_as_a_login_fails_logs_in_itself(transport):
+    late = []
+
+    async def succeed():
+        return "t1"
+
+    async def fail():
+        # This task starts before the callbacks of the failed login run.
+        late.append(asyncio.create_task(transport.log_in(succeed, None, 5)))
+        raise UnreachableError(Code.UNAVAILABLE, "no member responds")
+
+    with pytest.raises(UnreachableError):
+        await transport.log_in(fail, None, 5)
+    assert await late[0] == "t1"
+
+
 async def test_wrong_password_is_sent_once_for_all_tasks(transport):
     asked = []
 
