@@ -16,6 +16,7 @@ from kvstore.routes.reach.previous_release import (
     closed_exceptions,
     new_fields,
     routes_without_login,
+    unprotected_routes,
 )
 from kvstore.types.prefixes import GATEWAYS, ROUTES, ROUTES_TEXT
 from kvstore.util.version_order import version_order
@@ -38,9 +39,10 @@ async def unreadable_routes(reader: Reader, changes: KeyChanges) -> AsyncIterato
 
 
 async def closed_routes_before(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
-    """Yield the routes that would not keep the ``allow: anyone`` of their enclosing route."""
+    """Yield the routes that would not keep the ``allow`` of their enclosing route."""
     if changes.written(ROUTES):
-        for problem in closed_exceptions(await route_change(reader, changes)):
+        change = await route_change(reader, changes)
+        for problem in (*closed_exceptions(change), *unprotected_routes(change)):
             if outdated := await reader.once(_outdated):
                 yield f"{outdated}, in which {problem}"
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from kvstore.routes.reach.path_index import PathIndex
 from kvstore.routes.reach.prober import Prober
 from kvstore.routes.reach.samples import Sample, common_requests, entrances_of
-from kvstore.routes.table.access import Rule, Scope
+from kvstore.routes.table.access import Rule, Scope, leaves_scope
 from kvstore.routes.table.addresses import Addresses
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
@@ -80,6 +80,8 @@ class InheritanceSearch:
         self._sources = sources
         self._prober = Prober(table)
         self._indexes: dict[str, PathIndex[Rule]] = {}
+        self._enclosing: dict[str, PathIndex[GatewayRoute]] = {}
+        """Each service's routes with rules, by the paths that they match."""
 
     def of(self, route: GatewayRoute) -> list[Inheritance]:
         """Return up to ``SOURCES_MAX`` rules that a route inherits."""
@@ -116,6 +118,34 @@ class InheritanceSearch:
         for rule, sources, _ in self.examples(route):
             is_whole = rule.scope.folded().contains(Scope.of(route).folded())
             yield from (Inheritance(route.name, it, is_whole) for it in sources)
+        yield from self._across_rewrites(route)
+
+    def _across_rewrites(self, route: GatewayRoute) -> Iterator[Inheritance]:
+        """Yield the enclosing routes whose rules hold although a request leaves their scope."""
+        for service in () if route.is_by_name else sorted(route.used_services):
+            if service not in self._enclosing:
+                routes = self._table.routes.by_service[service]
+                self._enclosing[service] = PathIndex(
+                    (it.conditions.path, it) for it in routes if it.rules and not it.is_by_name
+                )
+            for other in self._enclosing[service].overlapping(route.conditions.path):
+                if other is route or not (other.rewrite or route.rewrite):
+                    continue
+                if self._keeps_rule(route, other):
+                    outer, own = (
+                        Scope.of_path(it.conditions.path, it.conditions.methods)
+                        for it in (other, route)
+                    )
+                    yield Inheritance(route.name, other.name, outer.contains(own))
+
+    def _keeps_rule(self, route: GatewayRoute, other: GatewayRoute) -> bool:
+        for sample in common_requests(route.conditions, other.conditions, self._prober.depth):
+            access = self._prober.access(sample)
+            if access is None or access.route != route.name:
+                continue
+            if other.name in dict(access.rules) and leaves_scope(other, route, access.path):
+                return True
+        return False
 
     def _request_in(self, route: GatewayRoute, scope: Scope) -> Sample | None:
         """Return a route's request in a scope, or None if another always takes precedence."""

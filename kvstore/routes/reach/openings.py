@@ -28,6 +28,7 @@ from kvstore.routes.reach.samples import (
 )
 from kvstore.routes.table.access import NOBODY, Scope
 from kvstore.routes.table.addresses import Addresses
+from kvstore.routes.table.matchers import Conditions
 from kvstore.routes.table.policy import Allow
 from kvstore.routes.table.routes import GatewayRoute
 
@@ -93,6 +94,11 @@ def _severity(access: Access) -> tuple[bool, bool]:
     return access.is_anonymous, access.is_public
 
 
+def _keeps_rules(old: GatewayRoute, new: GatewayRoute | None) -> bool:
+    """Return whether a route still has each kind of rule that it had."""
+    return new is not None and set(map(type, new.rules)) >= set(map(type, old.rules))
+
+
 class _Search:
     def __init__(self, change: RouteChange, services: Iterable[str]) -> None:
         self._change = change
@@ -119,6 +125,11 @@ class _Search:
                 yield from self._former_requests(old, new)
             if new and not new.names_callers and not new.is_by_name:
                 yield from common_requests(new.conditions, new.conditions, self._depth)
+            if new and new.respond and new.admits_anyone:
+                # A maintenance page for anyone would also open the routes inside it.
+                for entrance in entrances_of(self._after.table.services, new):
+                    for service in sorted(new.used_services):
+                        yield from self._shared_requests(entrance.conditions, service)
         old_routes, new_routes = self._before.table.routes, self._after.table.routes
         for service in sorted(old_routes.closed):
             if old_routes.closing_route(service) and not new_routes.closing_route(service):
@@ -128,8 +139,7 @@ class _Search:
     def _lost_scopes(self) -> Iterator[tuple[str, Scope]]:
         for name, old in self._change.old.items():
             new, scope = self._change.new.get(name), Scope.of(old)
-            kinds = set(map(type, new.rules)) if new else set()
-            is_kept = new and kinds >= set(map(type, old.rules)) and Scope.of(new) == scope
+            is_kept = new and _keeps_rules(old, new) and Scope.of(new) == scope
             lost = old.services - new.services if new and is_kept else old.services
             if old.rules:
                 yield from ((service, scope) for service in sorted(lost))
@@ -154,15 +164,19 @@ class _Search:
         )
         for entrance in entrances_of(self._before.table.services, old):
             for service in sorted(old.used_services):
-                if not (keeps_requests and keeps_handlers):
-                    for other in self._entrances_to(service).near(entrance.conditions):
-                        yield None
-                        for sample in common_requests(entrance.conditions, other, self._depth):
-                            yield from sample.with_methods(self._methods_of(service))
+                if not (keeps_requests and keeps_handlers and _keeps_rules(old, new)):
+                    yield from self._shared_requests(entrance.conditions, service)
                 if new and not keeps_handlers:
                     for rule in self._old_rules.overlapping(service, Scope.of(old)):
                         yield None
                         yield from entrance.requests_in(rule.scope, self._depth)
+
+    def _shared_requests(self, conditions: Conditions, service: str) -> Iterator[Sample | None]:
+        """Yield the requests that some conditions share with each way to a service."""
+        for other in self._entrances_to(service).near(conditions):
+            yield None
+            for sample in common_requests(conditions, other, self._depth):
+                yield from sample.with_methods(self._methods_of(service))
 
     def _methods_of(self, service: str) -> list[bytes]:
         if service not in self._methods:

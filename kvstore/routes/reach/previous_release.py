@@ -1,7 +1,8 @@
 """The routes that 0.14.0 cannot read, or serves differently.
 
 There, a route without ``allow`` keeps only the consumers and groups of its enclosing route. It
-keeps neither ``allow: anyone``, nor an auth service's check, nor ``targets``.
+keeps neither ``allow: anyone``, nor an auth service's check, nor ``targets``. It keeps nothing if
+a rewrite puts its requests outside the enclosing route's scope.
 """
 
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ from kvstore.routes.reach.entrances import Entrances
 from kvstore.routes.reach.inheritance import whole_rules
 from kvstore.routes.reach.prober import Access, NamedRules, Prober
 from kvstore.routes.reach.samples import Sample, common_requests
+from kvstore.routes.table.access import leaves_scope
 from kvstore.routes.table.routes import GatewayRoute
 from kvstore.routes.table.table import RoutingTable
 
@@ -23,12 +25,14 @@ class Kept(NamedTuple):
     Attributes:
         field: ``allow`` or ``targets``.
         sample: A request for which that matters.
+        is_unprotected: Whether 0.14.0 admits callers of it whom the enclosing route denies.
     """
 
     route: GatewayRoute
     field: str
     enclosing: GatewayRoute
     sample: Sample
+    is_unprotected: bool = False
 
 
 def new_fields(route: GatewayRoute) -> list[str]:
@@ -60,8 +64,11 @@ def _kept(prober: Prober, route: GatewayRoute, sample: Sample) -> Iterator[Kept]
     access = prober.access(sample)
     if access is None or access.route != route.name:
         return
-    if access.enclosing and (access.auth_services or _former(prober, sample) != access):
-        yield Kept(route, "allow", prober.routes[access.enclosing], sample)
+    former = _former(prober, sample)
+    if access.enclosing and former and (access.auth_services or former != access):
+        enclosing = prober.routes[access.enclosing]
+        rules = enclosing.policy.rules
+        yield Kept(route, "allow", enclosing, sample, rules is not None and former.exceeds(rules))
     source = prober.table.targets_source(route, sample.host, sample.parts, sample.head)
     if source and any(each.version for each in route.within(source).targets):
         yield Kept(route, "targets", source, sample)
@@ -79,11 +86,36 @@ def _samples(
 def _former(prober: Prober, sample: Sample) -> Access | None:
     """Return who may send a request to a gateway of 0.14.0."""
     access, table = prober.access(sample), prober.table
-    if not (access and access.enclosing and prober.routes[access.enclosing].admits_anyone):
+    if not (access and access.enclosing):
         return access
-    names = table.access.inherited(prober.routes[access.route], access.path, sample.method)
+    route, enclosing = prober.routes[access.route], prober.routes[access.enclosing]
+    if not (enclosing.admits_anyone or leaves_scope(enclosing, route, access.path)):
+        return access
+    names = table.access.inherited(route, access.path, sample.method)
     rules = NamedRules((name, allow) for name in names if (allow := table.allow_of(name)))
-    return access if rules.entries <= access.rules.entries else access._replace(rules=rules)
+    kept = enclosing.policy.rules
+    is_different = rules.exceeds(kept) if kept else not rules.entries <= access.rules.entries
+    return access._replace(rules=rules) if is_different else access
+
+
+def unprotected_routes(change: RouteChange) -> Iterator[str]:
+    """Describe each written route that would admit callers whom its enclosing route denies."""
+    prober, by_service = change.after, change.after.table.routes.by_service
+    for route in change.new.values():
+        if route.names_callers or route.is_by_name:
+            continue
+        others = {it.name for each in route.services for it in by_service[each]}
+        for other in (prober.routes[name] for name in sorted(others)):
+            if not (other.policy.rules and (other.rewrite or route.rewrite)):
+                continue
+            samples = common_requests(route.conditions, other.conditions, prober.depth)
+            kept = (*_kept(prober, route, sample) for sample in samples)
+            if any(it.is_unprotected and it.enclosing is other for it in kept):
+                yield (
+                    f"route {route.name} would not keep the allow of route {other.name}, because "
+                    f"their rewrites differ; add '{allow_text(other.policy.rules)}' to it, or "
+                    f"'allow: {ANYONE}' to leave it open"
+                )
 
 
 def closed_exceptions(change: RouteChange) -> Iterator[str]:

@@ -10,7 +10,8 @@ covers it, unless its route's own ``allow`` replaces that rule. For example, wit
 
 A route without ``allow`` may take a request from an *enclosing* route that has one, as a route that
 only sets a timeout does. The request then needs what it would need on the enclosing route, even
-if that is nothing.
+if that is nothing. If a rewrite puts it outside the enclosing route's scope, that route's ``allow``
+replaces nothing, and holds in addition to the rules that cover the request.
 
 ``addresses`` are a rule of their own, which holds in addition to all others. They replace no rule,
 and only ``allow: anyone``, on the request's route or on an enclosing one, replaces them.
@@ -71,6 +72,13 @@ class Scope(msgspec.Struct, frozen=True, gc=False):
     def replaces(self, other: Scope) -> bool:
         """Return whether an ``allow`` for this scope is an exception to one for the other."""
         return other.contains(self) if self.path == other.path else other.path.contains(self.path)
+
+
+def leaves_scope(enclosing: GatewayRoute, route: GatewayRoute, path: bytes) -> bool:
+    """Return whether a route forwards to an enclosing route's service, outside its scope."""
+    if not (enclosing.rewrite or route.rewrite) or route.services.isdisjoint(enclosing.services):
+        return False
+    return not Scope.of(enclosing).path.matches(parts_of(path))
 
 
 class Rule:
@@ -257,10 +265,8 @@ class AccessIndex:
         """
         key = enclosing.name, route.name
         if key not in self._handlers:
-            # A maintenance page that anyone may see opens none of the routes inside it.
-            is_page = enclosing.admits_anyone and enclosing.respond
             has_services = route.targets and route.used_services <= enclosing.used_services
-            self._handlers[key] = Scope.of(enclosing).path if has_services and not is_page else None
+            self._handlers[key] = Scope.of(enclosing).path if has_services else None
         pattern = self._handlers[key]
         return pattern is not None and pattern.matches(parts_of(path))
 

@@ -32,7 +32,7 @@ from kvstore.routes.path_normalization import (
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.services.health import Health
 from kvstore.routes.services.instances import InvalidInstance, ServiceInstance
-from kvstore.routes.table.access import NOBODY, AccessIndex
+from kvstore.routes.table.access import NOBODY, AccessIndex, leaves_scope
 from kvstore.routes.table.availability import unavailable_error
 from kvstore.routes.table.cors import preflight_error, preflight_of
 from kvstore.routes.table.matchers import PERCENT, cookie_of, has_fields, host_of, shown
@@ -359,6 +359,9 @@ class RoutingTable:
             inherited = self.access.enclosed(enclosing, forwarded, head.method)
         elif (self.routes.closed or self.invalid) and (rules := self.access.of_route(route)):
             inherited = rules.inherited(forwarded, head.method)
+            if enclosing and enclosing.policy.rules and leaves_scope(enclosing, route, forwarded):
+                source = enclosing.name
+                inherited = tuple(dict.fromkeys((source, *inherited)))
         if inherited and self.invalid and (names := self.invalid.keys() & inherited):
             return _blocked_error(min(names))
         limited_by: tuple[str, ...] = ()
@@ -424,12 +427,15 @@ class RoutingTable:
             return tuple(names)
         lifting = self.lifting(route, head, forwarded, is_public=is_public)
         names += self.access.limiting(route, lifting, forwarded, head.method)
-        if lifting and not route.admits_anyone:
-            # An open route lifts nothing from the routes between it and the request's own.
+        if not (route.admits_anyone or route.is_by_name):
+            # An enclosing route's addresses hold wherever the request is forwarded, and an open
+            # route lifts nothing from the routes between it and the request's own.
             host, parts = host_of(head), _parts(head)
             for other in (*limited[service] for service in services):
-                is_match = not (other.is_by_name or other.conditions.failing(host, parts, head)[1])
-                if is_match and other.rank(host) < lifting.rank(host):
+                if other.is_by_name or not (lifting or other.rewrite or route.rewrite):
+                    continue
+                is_match = not other.conditions.failing(host, parts, head)[1]
+                if is_match and not (lifting and lifting.rank(host) <= other.rank(host)):
                     names.append(other.name)
         return tuple(dict.fromkeys(names))
 

@@ -20,6 +20,9 @@ def narrower_routes(cluster: Cluster) -> Iterator[Result]:
         if kept.field == "targets":
             effect = "will go only to the versions that it selects"
             advice = f"To use every version, write 'targets: [{{service: {_service(kept)}}}]'"
+        elif kept.is_unprotected:
+            effect = "will be denied to other callers"
+            advice = f"To keep them open, give the route its own allow, such as 'allow: {ANYONE}'"
         elif kept.enclosing.admits_anyone:
             effect = "will no longer need the rules that it replaces"
             advice = "To keep them protected, give the route its own allow"
@@ -37,7 +40,7 @@ def narrower_routes_after_rollback(cluster: Cluster) -> Iterator[Result]:
         if kept.field == "targets":
             effect, advice = "go to every version", f"Copy the targets of route {source} into it"
         else:
-            effect = "be denied"
+            effect = "be open to other callers" if kept.is_unprotected else "be denied"
             advice = f"Add '{allow_text(rules) if rules else f'allow: {ANYONE}'}' to it"
         problem = f"keeps the {kept.field} of route {source}, but not in {PREVIOUS_VERSION}"
         yield _affected(

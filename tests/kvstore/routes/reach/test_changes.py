@@ -67,6 +67,8 @@ def opened(change: RouteChange) -> str:
         ("office staff", "-office", "which the allow of route office now prevents"),
         ("office-admin prefix", "office-admin=export", "exposes service web at /admin/*"),
         ("staff export calls", "-calls staff=maintenance", "exposes service web"),
+        ("partners export", "maintenance", "through a.test/admin/export (route export)"),
+        ("versioned calls export", "-versioned", "through a.test/admin/export (route export)"),
     ],
 )
 def test_change_that_admits_a_denied_caller_is_found(
@@ -106,6 +108,9 @@ def test_change_that_admits_a_denied_caller_is_found(
         ("partners open-admin", "export"),
         ("partners export", "open-admin"),
         ("staff export", "staff=staff-maintenance"),
+        ("partners open-site export", "open-site=maintenance"),
+        ("partners maintenance export", "maintenance=open-site"),
+        ("versioned", "export"),
         ("staff-maintenance export", "staff-maintenance=staff"),
     ],
 )
@@ -224,6 +229,25 @@ def test_change_that_closes_part_of_an_exception_is_found(
 ) -> None:
     problems = list(closed_exceptions(change_of(stored, edits)))
     assert ["add 'allow: anyone'" in it for it in problems] == [True] * is_found
+
+
+@pytest.mark.parametrize(
+    ("stored", "edits", "is_found"),
+    [
+        ("versioned", "export", True),
+        ("admin", "escape", True),
+        ("admin", "export", False),
+        ("versioned", "status", False),
+    ],
+)
+def test_route_that_the_previous_release_leaves_open_is_found(
+    stored: str, edits: str, is_found: bool
+) -> None:
+    change = change_of(stored, edits)
+    problems = previous_release.unprotected_routes(change)
+    assert ["add 'allow: {groups: [admins]}'" in it for it in problems] == [True] * is_found
+    kept = previous_release.kept_fields(change.after.table)
+    assert [it.is_unprotected for it in kept] == [True] * is_found
 
 
 @pytest.mark.parametrize("stored", ["staff partners calls", "staff admin calls", "admin tenant"])

@@ -19,6 +19,8 @@ from tests.kvstore.routes.table.support import named_table, table_of
         ("admin export", [("export", "admin", True)]),
         ("admin calls", [("calls", "admin", False)]),
         ("deletes site", [("site", "deletes", False)]),
+        ("versioned export", [("export", "versioned", True)]),
+        ("office-v1 export", [("export", "office-v1", True)]),
         ("admin site", []),
         ("admin status staff", []),
         ("staff partners health", []),

@@ -47,6 +47,9 @@ ROUTES = {
     "maintenance": f"{_A}, allow: anyone, respond: {{status: 503}}",
     "staff-maintenance": f"{_A}, {ALLOW}, respond: {{status: 503}}",
     "admin-calls": f"service: web, host: web.internal, path: /admin/*, {_ADMINS}",
+    "versioned": f"{_A}, path: /admin/*, rewrite: {{path: /v1/*}}, {_ADMINS}",
+    "office-v1": f"{_A}, rewrite: {{path: /v1/*}}, allow: {{addresses: [10.1.0.0/16]}}",
+    "escape": f"{_A}, path: /admin/export, rewrite: {{path: /export}}",
     "login": "service: shop, host: a.test, path: /login/*",
     "shop-staff": f"service: shop, host: a.test, {ALLOW}",
 }

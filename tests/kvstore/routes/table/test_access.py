@@ -94,7 +94,12 @@ def required(table: RoutingTable, request: str) -> str:
         ("shop-staff calls export", "a.test/admin/export", "services"),
         ("partners open-admin export", "a.test/admin/export", ""),
         ("admin public other", "b.test/admin/x", "admins"),
-        ("partners maintenance export", "a.test/admin/export", "partners"),
+        ("partners maintenance export", "a.test/admin/export", ""),
+        # Outside that route's forwarded paths, its allow holds too, and replaces nothing.
+        ("versioned export", "a.test/admin/export", "admins"),
+        ("admin escape", "a.test/admin/export", "admins"),
+        ("versioned partners export", "a.test/admin/export", "admins partners"),
+        ("partners open-admin escape", "a.test/admin/export", "partners"),
         ("staff-maintenance partners export", "a.test/admin/export", "staff"),
         # Calls by name need a by_name route with allow.
         ("admin", "web/x", "403"),
@@ -118,6 +123,11 @@ def test_request_passes_every_rule_that_covers_it(routes: str, sent: str, expect
         ("office-admin prefix", "b.test/web/ADMIN%2Fx", "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1"),
         ("office-admin prefix", "b.test/web/x", "all"),
         ("office vendor", "a.test/admin/export", ""),
+        ("office-v1 export", "a.test/admin/export", "10.1.0.1 ::ffff:10.1.0.1"),
+        ("office-v1 status", "a.test/admin/status", "10.1.0.1 ::ffff:10.1.0.1"),
+        ("office-admin escape", "a.test/admin/export", "10.1.0.1 10.2.0.1 ::ffff:10.1.0.1"),
+        ("office-v1 open-admin export", "a.test/admin/export", "all"),
+        ("office maintenance export", "a.test/admin/export", "all"),
         # Only anyone lifts them, also for the routes inside it.
         ("office health", "a.test/health", "all"),
         ("office open-admin export", "a.test/admin/export", "all"),
@@ -197,6 +207,13 @@ def test_narrower_route_with_only_settings_changes_nobodys_access(seed: int) -> 
     before, after = table_with(stored), table_with([*stored, narrower])
     for head in (it for it in REQUESTS if it.target == b"/a/z"):
         old, new = outcome(before, head), outcome(after, head)
+        if old and new and old.service == new.service:
+            route = before.routes.by_name.get(old.route)
+            if route and route.policy.rules:
+                allowed = {it for it, groups in CALLERS if route.policy.rules.allow(it, groups)}
+                assert new.callers <= allowed, (head, stored)
+            if route and route.addresses:
+                assert all(map(route.addresses.admits, new.addresses)), (head, stored)
         if old and new and (old.service, old.path) == (new.service, new.path):
             assert new.addresses == old.addresses, (head, stored)
             if (route := before.routes.by_name.get(old.route)) and route.names_callers:
