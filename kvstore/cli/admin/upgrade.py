@@ -78,7 +78,7 @@ def status(client: Client, name: str | None, steps: Sequence[Step], accepted: Se
     members = _members(client)
     if name is not None:
         return _check_stop(members, name)
-    findings = read_findings(client, members, steps or list(Step))
+    findings = read_findings(client, members, steps)
     blocking = unaccepted(findings, accepted) if steps else []
     is_upgraded = all(each.leader and each.version == KVSTORE_VERSION for each in members)
     old_gateways = read_old_gateways(client) if is_upgraded else []

@@ -11,7 +11,7 @@ from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade.findings import Affected, Finding, Step, Unchecked
 from kvstore.util.quoting import counted
 lazy from kvstore.tools.upgrade.cluster import Cluster
-lazy from kvstore.tools.upgrade.review import is_known_kind, review
+lazy from kvstore.tools.upgrade.review import default_steps, is_known_kind, review
 
 
 def check_accepted(_context: object, _option: object, values: Sequence[str]) -> Sequence[str]:
@@ -26,8 +26,8 @@ def check_accepted(_context: object, _option: object, values: Sequence[str]) -> 
 def read_findings(
     client: Client, members: Sequence[MemberHealth], steps: Collection[Step]
 ) -> list[Finding]:
-    """Run the checks of some steps."""
-    return review(Cluster(client, members), steps)
+    """Run the checks of some steps, or else of the default ones."""
+    return review(Cluster(client, members), steps or default_steps(members))
 
 
 def unaccepted(findings: Sequence[Finding], accepted: Collection[str]) -> list[Finding]:

@@ -32,6 +32,7 @@ from kvstore.tools.doctor.probe import (
     file_seconds_left,
     revocation_lists_beside,
 )
+from kvstore.tools.doctor.route_checks import check_routes
 from kvstore.tools.doctor.service_checks import check_service_health, check_services
 from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, ServiceHealthRequest, calls
@@ -222,6 +223,8 @@ def _service_findings(client: Client, urls: list[str], skipped: list[str]) -> li
                 skipped.append("some services (there are too many instances or routes)")
             with _skipping("the gateway's auth services", skipped):
                 findings += check_auth_services(Store(connected.transport), health)
+            with _skipping("the gateway's routes", skipped):
+                findings += check_routes(Store(connected.transport))
     return findings
 
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 
 class Step(enum.StrEnum):
-    """The upgrade of one kind of program or of the teams, or the members' rollback.
+    """The upgrade of one kind of program or of the teams, or a rollback.
 
     ``PROGRAMS`` are ``run``, ``render`` and agents.
     """

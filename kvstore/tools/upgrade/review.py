@@ -1,10 +1,11 @@
 """Runs the checks of the upgrade steps that are not done yet."""
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.health.cluster_checks import OLDEST_VERSIONS, state_formats
+from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade import bare_sections, routes, teams, undefined_services
 from kvstore.tools.upgrade.cluster import Cluster, is_current
 from kvstore.tools.upgrade.findings import Finding, Result, Step, Unchecked
@@ -36,6 +37,11 @@ def is_known_kind(kind: str) -> bool:
     return any(kind in checks for checks in CHECKS.values())
 
 
+def default_steps(members: Sequence[MemberHealth]) -> list[Step]:
+    """Return the steps to check if none is named. After finalizing, no rollback is expected."""
+    return [step for step in Step if step != Step.ROLLBACK or not _is_finalized(members)]
+
+
 def review(cluster: Cluster, steps: Collection[Step]) -> list[Finding]:
     """Return what some steps would break, and what could not be checked, in the steps' order."""
     return [
@@ -51,15 +57,20 @@ def _is_done(cluster: Cluster, step: Step) -> bool:
     if step == Step.TEAMS:
         # Only this release enforces the limits, and they stay due after finalizing.
         return not all(is_current(each.version) for each in cluster.members)
+    if step == Step.ROLLBACK:
+        # Gateways can be rolled back at any state format.
+        return not (cluster.has_current_member or any(map(is_current, _gateway_versions(cluster))))
     if step == Step.GATEWAYS and (versions := _gateway_versions(cluster)):
         return all(map(is_current, versions))
     # Programs that publish no version count as upgraded once the format needs this release.
-    state_format = state_formats(cluster.members)[0]
-    if state_format > max(OLDEST_VERSIONS) or is_current(OLDEST_VERSIONS.get(state_format, "")):
+    if _is_finalized(cluster.members):
         return True
-    if step == Step.ROLLBACK:
-        return not cluster.has_current_member
     return step == Step.MEMBERS and all(is_current(each.version) for each in cluster.members)
+
+
+def _is_finalized(members: Sequence[MemberHealth]) -> bool:
+    state_format = state_formats(members)[0]
+    return state_format > max(OLDEST_VERSIONS) or is_current(OLDEST_VERSIONS.get(state_format, ""))
 
 
 def _gateway_versions(cluster: Cluster) -> list[str]:

@@ -12,7 +12,7 @@ from kvstore.health.models import MemberHealth
 from kvstore.testing import MemoryServer
 from kvstore.tools.upgrade.cluster import Cluster, skipped_keys
 from kvstore.tools.upgrade.findings import Affected, Finding, Result, Step, Unchecked
-from kvstore.tools.upgrade.review import CHECKS, review
+from kvstore.tools.upgrade.review import CHECKS, default_steps, review
 from kvstore.types import SKIPPED_FORBIDDEN, Policy
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
@@ -70,11 +70,15 @@ def test_steps_that_are_done_are_quiet(db: Store, state_format: int) -> None:
 
 
 @pytest.mark.parametrize("state_format", [NEW_FORMAT, NEW_FORMAT + 1])
-def test_finalizing_leaves_only_old_gateways_and_teams(db: Store, state_format: int) -> None:
+def test_finalizing_leaves_only_old_gateways_teams_and_rollback(
+    db: Store, state_format: int
+) -> None:
     finalized = member(KVSTORE_VERSION, state_format=state_format)
-    assert steps(db, finalized, DOWN) == ""
+    assert Step.ROLLBACK in default_steps([member(KVSTORE_VERSION)])
+    assert Step.ROLLBACK not in default_steps([finalized])
+    assert steps(db, finalized, DOWN) == "rollback"
     db.put("gateway/members/old/1", json.dumps({"version": PREVIOUS_VERSION}))
-    assert steps(db, finalized) == "gateways teams"
+    assert steps(db, finalized) == "gateways teams rollback"
 
 
 def test_nothing_passes_without_a_leader(db: Store) -> None:

@@ -1,7 +1,9 @@
 """``upgrade status`` lists the routes whose meaning differs in the previous release."""
 
 import pytest
+from msgspec.structs import replace
 
+from kvstore.health.cluster_checks import OLDEST_VERSIONS
 from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Step
@@ -37,3 +39,11 @@ def test_only_the_routes_that_change_are_listed(step, expected):
         for name, fields in DOCUMENTS.items():
             site.client.put(f"gateway/{name}".encode(), f"{{{fields}}}".encode())
         assert [each.id for each in review(Cluster(site.client, [MEMBER]), [step])] == expected
+
+
+def test_rollback_lists_routes_after_finalizing():
+    finalized = replace(MEMBER, state_format=max(OLDEST_VERSIONS))
+    with open_site(lambda *_: (0, b"", "")) as site:
+        site.client.put(b"gateway/routes/gone", f"{{{DOCUMENTS['routes/gone']}}}".encode())
+        listed = review(Cluster(site.client, [finalized]), [Step.ROLLBACK])
+    assert [each.id for each in listed] == ["route-field:gone"]
