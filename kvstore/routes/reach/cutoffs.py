@@ -73,13 +73,17 @@ def _has_same_host(
 
 
 def _advice(route: GatewayRoute, allow: Allow, old: Access) -> str:
+    """Say how to keep the callers, without admitting any whom the old rules deny."""
+    narrow = f"limit route {route.name} to paths that they do not call"
+    needed = next((it for _, it in old.rules if isinstance(it, Rules)), None)
+    if not old.rules:
+        return f"to keep them, first give those requests a route with 'allow: {ANYONE}'"
     if isinstance(allow, Addresses):
         return (
-            f"to keep them, add their networks to the addresses of route {route.name}, or give "
-            f"those requests a route with 'allow: {ANYONE}'"
+            f"to keep them, {narrow}, or add their networks to the addresses of route {route.name} "
+            "and force the change, because this check cannot know where they connect from"
         )
-    needed = next((it for _, it in old.rules if isinstance(it, Rules)), None)
     if needed is None:
-        return f"to keep them, first give those requests a route with 'allow: {ANYONE}'"
+        return f"to keep them, {narrow}, or give them credentials and force the change"
     both = Rules(allow.consumers | needed.consumers, allow.groups | needed.groups)
     return f"to keep them, write '{allow_text(both, route.addresses)}' in route {route.name}"

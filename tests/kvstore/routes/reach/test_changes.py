@@ -182,7 +182,8 @@ def test_new_rule_that_closes_a_whole_stored_route_is_found(
         ("partners", "admin", "write 'allow: {groups: [admins, partners]}' in route admin"),
         ("calls slow-calls", "deletes", "denies group services (internal), which route calls"),
         ("any-calls", "admin", "a route with 'allow: anyone'"),
-        ("calls", "office", "add their networks to the addresses of route office"),
+        ("calls", "office", "add their networks to the addresses of route office and force"),
+        ("office", "admin", "limit route admin to paths that they do not call"),
         ("calls admin", "admin=moved", ""),
         ("calls admin", "-admin renamed=admin", ""),
         ("", "calls admin", ""),
@@ -200,6 +201,7 @@ def test_new_rule_that_denies_the_callers_of_another_host_is_found(
     problems, is_complete = find_cutoffs(change_of(stored, edits))
     assert is_complete
     assert [advice in it for it in problems] == [True] * bool(advice)
+    assert all(("anyone" in it) == ("any-calls" in stored) for it in problems)
 
 
 def test_incomplete_search_for_denied_callers_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
