@@ -29,6 +29,7 @@ from kvstore.routes.headers.request_headers import forwarded_trailers, has_conne
 from kvstore.routes.headers.response_headers import HeaderEdits, forwarded_response_head
 from kvstore.routes.headers.sse import Events, is_event_stream
 from kvstore.routes.table.availability import timeout_error
+from kvstore.routes.table.table import RouteResponse
 from kvstore.shared.http.bodies import CHUNKED, NO_BODY
 from kvstore.shared.http.client import ClientConnection, UploadCutError
 from kvstore.shared.http.errors import describe_connect_error, is_refused
@@ -763,7 +764,10 @@ class Relay:
                     rejection = self._dispatcher.withhold_cause(rejection, request_id.decode())
             elif self.origin is not None and self.origin.prefix:
                 lines = with_proxy_prefix(rejection.lines, self.origin.prefix)
-                rejection = msgspec.structs.replace(rejection, lines=lines)
+                foreign = rejection.foreign
+                if foreign is not None and isinstance(rejection, RouteResponse):
+                    foreign = with_proxy_prefix(foreign[0], self.origin.prefix), foreign[1]
+                rejection = msgspec.structs.replace(rejection, lines=lines, foreign=foreign)
             if self.edits is not None:
                 lines = self.edits.apply(rejection.lines)
                 rejection = msgspec.structs.replace(rejection, lines=lines)

@@ -208,6 +208,20 @@ async def test_redirect_from_a_bare_prefix_keeps_the_trusted_prefix():
     assert received.values(b"location") == [b"/api/shop/"]
 
 
+@pytest.mark.parametrize(
+    ("location", "expected"), [("/new/*", b"/api/new/a"), ("https://b.test/*", b"https://b.test/a")]
+)
+async def test_fixed_redirect_to_a_path_keeps_the_trusted_prefix(location, expected):
+    async with gateway(await RecordingInstance().start()) as front:
+        _route(
+            front, f"path: /old/*\nrespond: {{status: 301, headers: {{location: '{location}'}}}}"
+        )
+        front.proxy.trusted_proxies = read_networks(["127.0.0.1"])
+        request = Message(b"GET /old/a", [(b"x-forwarded-prefix", b"/api")])
+        received = await call(front, "http", request)
+    assert received.values(b"location") == [expected]
+
+
 async def test_forwarding_headers_are_kept_only_from_a_trusted_proxy():
     sent = {
         b"x-forwarded-proto": b"https",
