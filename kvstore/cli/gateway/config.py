@@ -22,19 +22,22 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.param_types import encoded, option_group
 from kvstore.cli.common.text_type import Text
 from kvstore.cli.gateway.permissions import (
+    irreplaceable_routes,
     read_document,
     read_documents,
     read_prefixes,
     reading,
     writing,
 )
-from kvstore.client import Client, KvError, Store, op
+from kvstore.client import Client, KvError, Store, attributed, op
 from kvstore.client.discovery.gateway_status import Gateway, gateways, wait_gateways
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind
 from kvstore.routes.parsing.document_types import READERS, key_of, name_of
 from kvstore.tools.common.terminal import print_escaped
+from kvstore.tools.gitops.gateway_drift import GatewaySource
 from kvstore.tools.gitops.gateway_files import GatewayFiles
+from kvstore.tools.gitops.source_plan import StaleSourceError
 from kvstore.types import BatchRequest, ChangeRequest, Compare, NoticeKind
 from kvstore.types.prefixes import GATEWAYS_TEXT, ROUTES_TEXT
 from kvstore.util.quoting import counted, escape_text
@@ -94,7 +97,8 @@ def apply(
 
     Each file defines a route named after the file, or a consumer or issuer if it is in a directory
     named consumers or issuers. Stored documents that have no file are left unchanged, except the
-    routes that --prune deletes. It never deletes consumers or issuers.
+    routes that --prune deletes. It never deletes consumers or issuers. Without --force, files in
+    Git do not undo the changes of a commit that they lack.
 
     For example, routes/web.yaml adds a route that forwards shop.example.com/api/cart to the service
     web as /v1/cart, with an added header:
@@ -112,8 +116,13 @@ def apply(
     """  # noqa: D301 - click does not wrap a paragraph that follows \b.
     store = Store(client.transport)
     documents = _desired(store, paths, prefix, prune=prune, all_routes=all_routes, force=force)
+    source = GatewaySource(paths, documents)
+    documents, problem = _without_others_changes(store, source, documents, force=force)
+    if problem:
+        raise StaleSourceError(f"nothing was written: {problem}")
     _preview(store, documents, force=force)
-    revisions = write(store, documents)
+    with attributed(commit=source.commit):
+        revisions = write(store, documents)
     return wait_until_applied(store, revisions) if wait else 0
 
 
@@ -127,6 +136,10 @@ def diff(
     """Show what apply would change; exit with 1 on differences."""
     store = Store(client.transport)
     documents = _desired(store, paths, prefix, prune=prune, all_routes=all_routes, force=True)
+    source = GatewaySource(paths, documents)
+    documents, problem = _without_others_changes(store, source, documents, force=False)
+    if problem:
+        print(f"warning: {problem}", file=sys.stderr)
     stored = read_documents(store, documents)
     _preview(store, documents, force=True)
     changed = False
@@ -246,6 +259,28 @@ def _desired(
     for warning in files.warnings:
         print_escaped(f"warning: {warning}", is_error=True)
     return {**files.documents, **dict.fromkeys(pruned)}
+
+
+def _without_others_changes(
+    store: Store, source: GatewaySource, documents: Mapping[str, bytes | None], *, force: bool
+) -> tuple[dict[str, bytes | None], str]:
+    """Omit the routes that only root could restore, and emergency fixes, unless forced.
+
+    Returns:
+        The other documents, and why their files are out of date, if they are.
+    """
+    kept = {} if force else irreplaceable_routes(store, documents)
+    for key, reason in kept.items():
+        print_escaped(
+            f"warning: not pruning {name_of(key)} without --force, because this user could not "
+            f"create it again: {reason}",
+            is_error=True,
+        )
+    stored = read_documents(store, [key for key in documents if key not in kept])
+    drift = source.drift(store, stored, force=force)
+    write_lines(*map(str, drift.notices), stream=sys.stderr)
+    rest = {key: documents[key] for key in stored if encoded(key) not in drift.fixes}
+    return rest, source.problem(drift)
 
 
 def write(store: Store, documents: Mapping[str, bytes | None]) -> dict[str, int]:

@@ -1,18 +1,24 @@
 """Reads of what the user may read, and permission errors that name the keys that they need."""
 
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 
-from kvstore.changes.permissions import DENIED, check_writable
+from kvstore.changes.permissions import DENIED, check_deletable, check_writable
 from kvstore.cli.common.param_types import encoded
-from kvstore.client import Item, KvError, Store
-from kvstore.client.lowlevel import run
+from kvstore.client import Client, Item, KvError, Store
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.client.models import Pages, range_of
 from kvstore.errors import ErrorKind
+from kvstore.routes.ownership.routes import RouteOwnership
+from kvstore.routes.ownership.writer import Writer
 from kvstore.routes.parsing.document_types import READERS
+from kvstore.routes.route_index import route_name, stored_route
+from kvstore.routes.table.routes import GatewayRoute
+from kvstore.store.auth.ranges import Coverage
 from kvstore.tools.common.readable import readable_ranges
-from kvstore.types.prefixes import ROUTES_TEXT, SERVICES_TEXT
+from kvstore.types import DeleteRangeRequest
+from kvstore.types.prefixes import ROUTES, ROUTES_TEXT, SERVICES_TEXT
 from kvstore.util.quoting import escape_text
 
 
@@ -88,3 +94,54 @@ def read_documents(store: Store, keys: Collection[str]) -> dict[str, Item | None
                 raise
             stored |= {key: read_document(store, key) for key in own}
     return stored
+
+
+def irreplaceable_routes(store: Store, documents: Mapping[str, bytes | None]) -> dict[str, str]:
+    """Return the deleted routes that the user could not create again, each with the reason.
+
+    Args:
+        store: The store, which is only read.
+        documents: The documents of a change by key, with None for each deleted route.
+    """
+    deleted = [key for key, value in documents.items() if value is None]
+    if not deleted or (writer := _limited_writer(store)) is None:
+        return {}
+    parts = readable_ranges(store, ROUTES_TEXT)
+    items = [*run(Pages(store.transport, *part).all()) for part in parts]
+    values = {item.key_bytes: item.value for item in items}
+    values |= {encoded(key): it for key, it in documents.items() if it is not None}
+    routes = {
+        route_name(key): stored_route(key, value).route
+        for key, value in values.items()
+        if key.startswith(ROUTES)
+    }
+    services = {*it.services for it in routes.values() if isinstance(it, GatewayRoute)}
+    reasons = {}
+    # Each route is judged without those before it, so all can be restored in the reverse order.
+    for key in deleted:
+        name = route_name(encoded(key))
+        route = routes.pop(name, None)
+        if isinstance(route, GatewayRoute) and (
+            reason := RouteOwnership(routes, services).objection(writer, name, route)
+        ):
+            routes[name], reasons[key] = route, reason
+    return reasons
+
+
+def _limited_writer(store: Store) -> Writer | None:
+    """Return the user's permissions, or None if no ownership rule applies to them."""
+    try:
+        run(check_deletable(store.transport.invoke, [DeleteRangeRequest(*range_of(ROUTES_TEXT))]))
+    except KvError as error:
+        if error != DENIED:
+            raise
+    else:
+        return None
+    try:
+        user = Client.of(store.transport).whoami()
+    except KvError as error:
+        if not is_unknown_call(error):
+            raise
+        return None
+    write = Coverage((it.key, it.range_end) for it in user.grants if it.access != "read")
+    return Writer(write.covers, user.teams)

@@ -65,15 +65,21 @@ class FileHistory:
     Args:
         commit: The source's commit.
         parse: For a single file, returns the values of one of its versions.
+        name_of: Returns the key of a path in the repository, if that is not its path in the
+            folder. It raises ``ValueError`` for a file that has none.
     """
 
     def __init__(
-        self, commit: Commit, parse: Callable[[bytes], Mapping[bytes, bytes]] | None
+        self,
+        commit: Commit,
+        parse: Callable[[bytes], Mapping[bytes, bytes]] | None,
+        name_of: Callable[[str], bytes] | None = None,
     ) -> None:
         self._commit = commit
         self._git = commit.repository
         self._location = commit.resolved_path.as_posix()
         self._parse = parse
+        self._name_of = name_of
         self._commits_of = cache(self._read_commits)
         self._values_in = cache(self._read_values)
         self._contained = cache(self._contains)
@@ -186,6 +192,8 @@ class FileHistory:
         return edits
 
     def _key_of(self, path: str) -> bytes | None:
+        if self._name_of is not None:
+            return self._name_of(path)
         name = path.removeprefix(f"{self._location}/")
         return None if self._parse is not None or name == SETTINGS else key_of(name)[0]
 

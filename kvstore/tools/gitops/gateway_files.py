@@ -109,13 +109,13 @@ class GatewayFiles:
         self._trees.append(tree)
         self.warnings += tree.warnings
         for skipped in scan.skipped:
-            if skipped.reason == SPARSE and not _is_document(PurePath(skipped.path)):
+            if skipped.reason == SPARSE and not is_document(PurePath(skipped.path)):
                 self._sparse_paths.append(folder / skipped.path)
             for path in _skipped_documents(folder, skipped):
                 self._skipped_keys.add(key_of_file(path.absolute()))
                 self.warnings.append(f"skipping {printable(str(path))}: {skipped.reason}")
         files = {folder / name: content for name, content in scan.files.items()}
-        return {path: files[path] for path in sorted(files) if _is_document(path)}
+        return {path: files[path] for path in sorted(files) if is_document(path)}
 
     def _ignored(self, keys: Iterable[str]) -> set[str]:
         """Return the routes whose files Git would ignore, and which other checkouts thus lack."""
@@ -135,7 +135,8 @@ class GatewayFiles:
         return {path.suffix for key, path in self._sources.items() if key.startswith(ROUTES_TEXT)}
 
 
-def _is_document(path: PurePath) -> bool:
+def is_document(path: PurePath) -> bool:
+    """Return whether a file in a folder counts as a document."""
     return path.suffix in SUFFIXES and not path.name.startswith(".")
 
 
@@ -143,7 +144,7 @@ def _skipped_documents(folder: Path, skipped: SkippedFile) -> Iterator[Path]:
     """Yield the documents that Git's rules exclude. Hidden and backup files are not documents."""
     if skipped.reason in (IGNORED, SPARSE) and not PurePath(skipped.path).name.startswith("."):
         path = folder / skipped.path
-        yield from filter(_is_document, [path, *sorted(path.rglob("*"))])
+        yield from filter(is_document, [path, *sorted(path.rglob("*"))])
 
 
 def _name_endings(prefix: str, keys: Iterable[str]) -> set[bytes]:

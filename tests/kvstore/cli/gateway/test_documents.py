@@ -301,6 +301,39 @@ def test_prune_keeps_a_route_whose_file_git_ignores(run, db, team, tmp_path, rul
     assert routes(db) == ["shop.a", "shop.b"]
 
 
+def git(folder, *arguments):
+    identity = "-c", "user.name=a", "-c", "user.email=a@b.test"
+    subprocess.run(["git", "-C", folder, *identity, *arguments], check=True, capture_output=True)
+
+
+@pytest.mark.parametrize("later", ["shop.b", "shop.a"])
+def test_late_job_undoes_no_newer_commit(run, db, tmp_path, later):
+    (folder := tmp_path / "conf/routes").mkdir(parents=True)
+    git(tmp_path, "init")
+    for name, host in (("shop.a", "a"), (later, "b")):
+        (folder / f"{name}.yaml").write_text(f"host: {host}.test\nservice: shop\n")
+        git(tmp_path, "add", "conf")
+        git(tmp_path, "commit", "-m", host)
+    options = "-f", str(folder.parent), "--prune", "--prefix=shop."
+    assert run("gateway", "apply", *options)[0] == 0
+    git(tmp_path, "checkout", "HEAD~1")
+    assert "in commits that" in run("gateway", "diff", *options)[2]
+    code, _, err = run("gateway", "apply", *options)
+    assert code == 1
+    assert f"nothing was written: gateway/routes/{later} changed in commits that" in err
+    assert b"b.test" in db.get(f"gateway/routes/{later}").value
+
+    # A later commit that reverts the change is deliberate.
+    git(tmp_path, "checkout", "-")
+    git(tmp_path, "revert", "--no-edit", "HEAD")
+    assert run("gateway", "apply", *options)[0] == 0
+    assert routes(db) == ["shop.a"]
+    git(tmp_path, "checkout", "HEAD~1")
+    assert run("gateway", "apply", *options)[0] == 1
+    assert run("gateway", "apply", *options, "--force")[0] == 0
+    assert b"b.test" in db.get(f"gateway/routes/{later}").value
+
+
 def test_folder_from_a_config_map_is_read_once(run, db, tmp_path):
     (version := tmp_path / "..2027_01_09_13_00_00.123").mkdir()
     (version / "shop.yaml").write_text("host: a.test\nservice: shop\n")

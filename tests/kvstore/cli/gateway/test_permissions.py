@@ -97,3 +97,18 @@ def test_list_has_the_documents_that_the_user_may_read(run: Run) -> None:
     code, out, err = run("gateway", "get")
     assert (code, out) == (0, b"routes/shop\n")
     assert "only what you may read of gateway/routes/" in err
+
+
+def test_prune_keeps_a_route_that_the_team_could_not_create_again(
+    run: Run, kvstore_server: Any
+) -> None:
+    with kvstore_server.connect(user="root", password="root") as root:
+        root.put("gateway/routes/blog", "{host: www.test, service: blog}")
+        root.put("gateway/routes/shop-www", "{host: www.test, path: /shop/*, service: shop}")
+        root.put("gateway/routes/shop-x", "{host: www.test, path: /shop/x, service: shop}")
+    options = "-f", "shop-api.yaml", "--prune", "--prefix=shop-"
+    assert b"shop-www" not in run("gateway", "diff", *options)[1]
+    code, out, err = run("gateway", "apply", *options)
+    assert (code, out) == (0, b"routes/shop-api created\nroutes/shop-x deleted\n")
+    assert "not pruning routes/shop-www without --force" in err
+    assert b"routes/shop-www deleted" in run("gateway", "apply", *options, "--force")[1]
