@@ -611,6 +611,15 @@ class Relay:
         """Note why the server gives up on the client."""
         self._cause = reason
 
+    def on_client_eof(self) -> bool:
+        """Pass a tunnel's half-close on to the instance, and return whether that was possible."""
+        stream, server = self._stream, self._server
+        if not (isinstance(stream, Tunnel) and isinstance(server, ClientConnection)):
+            return False
+        self.last_activity = self._dispatcher.now()
+        stream.is_half_closed = server.half_close()
+        return stream.is_half_closed
+
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
         if wait := self.wait(self._dispatcher.now()):
@@ -665,9 +674,11 @@ class Relay:
             return True
         if self._stream is not None and self._must_drain_stream(self._stream, now):
             return True
-        if self.status == SWITCHING:
-            return False
         timeouts = self._decision.policy.timeouts
+        if self.status == SWITCHING:
+            # After a half-close, only a write can show that the client has left.
+            is_half_closed = isinstance(self._stream, Tunnel) and self._stream.is_half_closed
+            return is_half_closed and now - self.last_activity > timeouts.idle
         if timeouts.total is not None and self._dispatcher.clock() - self._began > timeouts.total:
             return True
         if self.request.is_grpc:

@@ -302,12 +302,19 @@ class ClientConnection(asyncio.Protocol):
         assert self.transport is not None, "the connection awaits a response"
         self._drop_receiver()
         self._abandoned = asyncio.Event()
-        self._pool.batching.flush()
-        if self.transport.can_write_eof() and not self.transport.is_closing():
-            # After a reset, the next read fails too, and closes the connection.
-            with contextlib.suppress(OSError):
-                self.transport.write_eof()
+        self.half_close()
         return self._abandoned
+
+    def half_close(self) -> bool:
+        """Close only the sending side, and return whether the transport can do that."""
+        self._pool.batching.flush()
+        transport = self.transport
+        if transport is None or transport.is_closing() or not transport.can_write_eof():
+            return False
+        # After a reset, the next read fails too, and closes the connection.
+        with contextlib.suppress(OSError):
+            transport.write_eof()
+        return True
 
     def _drop_receiver(self) -> None:
         if self._receiver is not None and self._body is None:

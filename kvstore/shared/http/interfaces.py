@@ -44,6 +44,14 @@ class BodyErrorReceiver(Receiver, Protocol):
 
 
 @runtime_checkable
+class HalfCloseReceiver(Receiver, Protocol):
+    """A receiver that can continue a tunnel after the client has stopped sending."""
+
+    def on_client_eof(self) -> bool:
+        """Return whether the connection stays open for the rest of the response."""
+
+
+@runtime_checkable
 class CancelReceiver(Receiver, Protocol):
     """A receiver that wants to know why the server gives up on a client."""
 

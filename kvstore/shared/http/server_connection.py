@@ -15,7 +15,12 @@ from kvstore.shared.http.bodies import (
 )
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import HEAD_END, Request, head_end
-from kvstore.shared.http.interfaces import Backlog, BodyErrorReceiver, pass_cancel_reason
+from kvstore.shared.http.interfaces import (
+    Backlog,
+    BodyErrorReceiver,
+    HalfCloseReceiver,
+    pass_cancel_reason,
+)
 from kvstore.shared.http.peer import Peer, peer_of
 from kvstore.shared.http.reset import reset_on_close
 from kvstore.shared.http.timeouts import BACKLOG_FULL, LATE_BODY, LATE_HEAD, STALLED, ClientTimer
@@ -97,10 +102,17 @@ class ServerConnection(asyncio.Protocol):
         elif self._keeps_alive:
             self._begin(self._ahead + data if self._ahead else data)
 
-    def eof_received(self) -> None:
-        """Let asyncio close the transport: a half-close is indistinguishable from a disconnect."""
+    def eof_received(self) -> bool:
+        """Return whether the transport stays open, as only a tunnel's may.
+
+        Elsewhere, a half-close is indistinguishable from a disconnect.
+        """
         if self._intake is not None:
             self._intake.on_eof(self)
+            return False
+        if isinstance(self._body, EndlessBody) and isinstance(self._receiver, HalfCloseReceiver):
+            return self._receiver.on_client_eof()
+        return False
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         """Clean up now or in a later pass."""

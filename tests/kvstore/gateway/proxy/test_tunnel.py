@@ -7,6 +7,7 @@ import pytest
 
 from kvstore.gateway.proxy import dispatcher
 from kvstore.gateway.proxy.relay import STREAM_SECONDS
+from kvstore.routes.parsing.route_parser import read_route
 from kvstore.shared.http.head_parser import read_request
 from kvstore.shared.http.server_connection import AHEAD_BYTES_MAX
 from tests.kvstore.gateway.support import FakeInstance, Reader, Responder, Writer, gateway
@@ -46,6 +47,34 @@ async def test_bytes_pass_unchanged_after_101(body: bytes, body_end: bytes, earl
             assert await reader.readexactly(early_bytes + 6) == b"hi%bmore" % bytes(early_bytes)
             assert front.dispatcher.open_streams() == {"tunnel": 1}
     assert b"\r\nUpgrade: websocket, SPDY/3.1\r\n" in fake.heads[0]
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+async def test_reply_follows_a_half_close(monkeypatch: pytest.MonkeyPatch, is_silent: bool) -> None:
+    monkeypatch.setattr(dispatcher, "TICK_SECONDS", 0.01)
+    has_ended = asyncio.Event()
+
+    async def respond(head: bytes, reader: Reader, writer: Writer) -> None:
+        writer.write(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+        data = await reader.read()
+        if is_silent:
+            await has_ended.wait()
+        else:
+            writer.write(data.upper())
+
+    async with gateway(await FakeInstance(respond).start()) as front, asyncio.timeout(30):
+        idle = "50ms" if is_silent else "1m"
+        route = read_route("r", f"{{service: web, host: x, timeouts: {{idle: {idle}}}}}".encode())
+        front.proxy.table = front.proxy.table.with_routes({"r": route})
+        reader, writer = await front.open()
+        with closing(writer):
+            writer.write(REQUEST % b"tcp" + b"\r\n")
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"abc")
+            writer.write_eof()
+            assert await reader.read() == (b"" if is_silent else b"ABC")
+            has_ended.set()
+        assert not front.dispatcher.open_streams()
 
 
 async def test_drain_closes_a_tunnel_without_a_frame(monkeypatch: pytest.MonkeyPatch) -> None:
