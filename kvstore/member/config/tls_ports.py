@@ -27,7 +27,10 @@ def client_port(config: ServerConfig) -> Port:
         ConfigError: The TLS settings are invalid, or a certificate cannot be generated.
     """
     advertised = config.advertise_client_urls
-    return _port(config, config.client_tls, config.tls_client_urls, advertised)
+    port = _port(config, config.client_tls, config.tls_client_urls, advertised)
+    hosts = [_host(url) for url in advertised if is_https(url)]
+    port.serve_clients_at(hosts, config.peer_tls.trusted_ca_file)
+    return port
 
 
 def peer_port(config: ServerConfig) -> Port:

@@ -33,7 +33,7 @@ class OutgoingTls:
             context.set_alpn_protocols([protocol])
             return context
 
-        return Watched(build, self._settings.files, self._files.version)
+        return Watched(build, self._settings.files, self._files.version, self._files.rejected_paths)
 
     def count_rejected(self) -> int:
         """Return the number of replaced files that are not in effect."""

@@ -9,7 +9,7 @@ import os
 import ssl
 import stat
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -248,17 +248,23 @@ class Watched[C: ssl.SSLContext]:
         build: Builds the context from the files, or raises ConfigError.
         files: The paths of the files, for the log.
         version: Returns a value that changes whenever ``build`` would load other contents.
+        rejected: Returns the files whose previous contents ``build`` loads.
 
     Raises:
         ConfigError: The first build failed.
     """
 
     def __init__(
-        self, build: Callable[[], C], files: tuple[str, ...], version: Callable[[], object]
+        self,
+        build: Callable[[], C],
+        files: tuple[str, ...],
+        version: Callable[[], object],
+        rejected: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._build = build
         self._files = files
         self._version = version
+        self._rejected = rejected
         self._seen = version()
         self._failed: object = None
         self._retry_at = 0.0
@@ -280,7 +286,9 @@ class Watched[C: ssl.SSLContext]:
                     log.warning("keeping the previous TLS configuration: %s", error)
             else:
                 self._seen = seen
-                log.info("reloaded %s", ", ".join(self._files))
+                rejected = self._rejected()
+                if loaded := [path for path in self._files if path not in rejected]:
+                    log.info("reloaded %s", ", ".join(loaded))
         return self._context
 
 

@@ -33,7 +33,7 @@ from kvstore.shared.http.tls.contexts import (
     read_file,
     server_context,
 )
-from kvstore.shared.http.tls.self_check import check_handshake
+from kvstore.shared.http.tls.self_check import check_handshake, issuer_problem, name_problem
 from kvstore.shared.http.tls.settings import TlsSettings
 from kvstore.shared.http.tls.sni import coverage_of
 
@@ -70,10 +70,14 @@ class LastValidFiles:
     Attributes:
         peer_hosts: The hosts at which peers reach the port. They have the same settings, so the
             port must be able to connect to itself.
+        client_hosts: The hosts that a member advertises to clients.
+        peer_ca_file: That member's CAs for peers, which usually issue its server certificate too.
     """
 
     def __init__(self, settings: TlsSettings) -> None:
         self.peer_hosts: tuple[str, ...] = ()
+        self.client_hosts: tuple[str, ...] = ()
+        self.peer_ca_file = ""
         self._settings = settings
         self._parts = _parts_of(settings)
         self._seen = file_versions(settings.files)
@@ -97,7 +101,7 @@ class LastValidFiles:
         for part, error in errors.items():
             if error != self._errors.get(part):
                 log.warning("keeping the previous version of %s: %s", part.paths[0], error)
-        if seen != self._seen or contents != self._contents:
+        if contents != self._contents or (seen != self._seen and not errors):
             self._version += 1
         self._seen, self._retry_at = seen, now + RETRY_SECONDS
         self._contents, self._errors = contents, errors
@@ -107,6 +111,10 @@ class LastValidFiles:
         """Examine any replaced files, and return how many are not in effect, without keys."""
         self.version()
         return len(self._errors)
+
+    def rejected_paths(self) -> list[str]:
+        """Return the files whose contents on disk are not in effect, as of ``version``."""
+        return [path for part in self._errors for path in part.paths]
 
     def check(self) -> None:
         """Raise ``ConfigError`` if a file on disk would be rejected. Any thread may call this."""
@@ -176,6 +184,20 @@ class LastValidFiles:
             yield partial(self._peer_problem, host, checks_revocation=False)
             if self._settings.crl_file:
                 yield partial(self._peer_problem, host, checks_revocation=True)
+        if is_server and self.client_hosts:
+            for host in self.client_hosts:
+                yield partial(self._name_problem, host)
+            yield partial(self._issuer_problem, part)
+
+    def _name_problem(self, host: str, paths: _Paths) -> str:
+        settings = replace(self._settings_with(paths), trusted_ca_file="")
+        certs = [paths[part][0] for part in self._parts if part.option == _SERVER_PAIR]
+        return name_problem(server_context(settings, allows_unused=True), certs, host)
+
+    def _issuer_problem(self, part: _Part, paths: _Paths) -> str:
+        cert, key = paths[part]
+        ca_files = self._settings_with(paths).trusted_ca_file, self.peer_ca_file
+        return issuer_problem(cert, key, ca_files)
 
     def _peer_problem(self, host: str, paths: _Paths, *, checks_revocation: bool) -> str:
         settings = self._settings_with(paths)

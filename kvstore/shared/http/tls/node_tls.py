@@ -70,7 +70,9 @@ class Port:
         """The hosts for which ``self_check`` has failed."""
         self.client_certificates = clients
         if any(is_https(url) for url in urls):
-            self._listen = Watched(self._build, settings.files, self._files.version)
+            self._listen = Watched(
+                self._build, settings.files, self._files.version, self._files.rejected_paths
+            )
 
     def _build(self) -> ssl.SSLContext:
         with self._files.usable() as usable:
@@ -80,7 +82,7 @@ class Port:
             if usable.crl_file:
                 self._update_revocations(revocations_by_issuer(usable.crl_file))
             self._ends_by_file = expiries_by_file(self._settings, usable)
-        _log_certificates(self._settings)
+        _log_certificates(self._settings, self._files.rejected_paths())
         return context
 
     def _update_revocations(self, lists: dict[str, Revocations]) -> None:
@@ -132,6 +134,11 @@ class Port:
             self._files.count_rejected,
         )
 
+    def serve_clients_at(self, hosts: Sequence[str], peer_ca_file: str) -> None:
+        """Require of renewed certificates that clients can still verify them for these hosts."""
+        self._files.client_hosts = tuple(dict.fromkeys(hosts))
+        self._files.peer_ca_file = peer_ca_file
+
     def self_check(self, hosts: Sequence[str]) -> None:
         """Log the TLS errors that other members will hit when they connect to this one.
 
@@ -162,7 +169,12 @@ class Port:
                 for the first time.
         """
         if self._dial is None:
-            self._dial = Watched(self._build_dial, self._settings.files, self._files.version)
+            self._dial = Watched(
+                self._build_dial,
+                self._settings.files,
+                self._files.version,
+                self._files.rejected_paths,
+            )
         return self._dial.current()
 
     def _build_dial(self) -> DialContext:
@@ -170,7 +182,7 @@ class Port:
             return dial_context(usable)
 
 
-def _log_certificates(settings: TlsSettings) -> None:
+def _log_certificates(settings: TlsSettings, rejected: Sequence[str]) -> None:
     now = datetime.datetime.now(datetime.UTC)
     for path, describe in (
         (settings.cert_file, _log_own),
@@ -179,7 +191,7 @@ def _log_certificates(settings: TlsSettings) -> None:
         (settings.trusted_ca_file, _log_authorities),
         (settings.crl_file, _log_crls),
     ):
-        if not path:
+        if not path or path in rejected:
             continue
         try:
             # The library warns about empty or overlong names, which are logged anyway.

@@ -1,6 +1,7 @@
 """A TLS file that cannot work replaces none that does, and does not block the others."""
 
 import datetime
+import logging
 import ssl
 from collections.abc import Callable
 from pathlib import Path
@@ -209,3 +210,68 @@ async def test_certificate_for_instances_needs_client_authentication(tmp_path: P
         context, host = await tls.options("localhost", "http/1.1")
         assert check_handshake(server_context(instance), context, host) == ""
         assert tls.count_rejected() == count
+
+
+@pytest.fixture
+def public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Authority:
+    """Return the only CA of the system's trust store."""
+    authority = Authority(tmp_path, "public")
+    monkeypatch.setenv("SSL_CERT_FILE", authority.file)
+    monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
+    return authority
+
+
+def _member(authority: Authority, peer_ca_file: str) -> Port:
+    cert, key = authority.pair("server", "old", ["a.test", "127.0.0.1"])
+    port = Port(TlsSettings(port="client", cert_file=cert, key_file=key), ["https://:1"])
+    port.serve_clients_at(["a.test", "127.0.0.1", "never-covered.test"], peer_ca_file)
+    return port
+
+
+@pytest.mark.usefixtures("public")
+@pytest.mark.parametrize("reason", ["advertised host 127.0.0.1", "from no CA"])
+def test_server_certificate_that_clients_would_reject_is_not_loaded(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, reason: str
+) -> None:
+    authority = Authority(tmp_path)
+    port = _member(authority, authority.file)
+    caplog.set_level(logging.INFO)
+    caplog.clear()
+    if reason == "from no CA":
+        Authority(tmp_path, "other").pair("server", "new", ["a.test", "127.0.0.1"])
+    else:
+        authority.pair("server", "new", ["a.test"])
+    assert served_name(port.incoming().context(), "a.test") == "old"
+    assert "reloaded" not in caplog.text
+    with pytest.raises(ConfigError, match=reason):
+        port.check_files()
+
+
+@pytest.mark.parametrize("case", ["same", "rotated", "public", "unknown before", "no trust store"])
+def test_server_certificate_that_may_work_is_loaded(
+    tmp_path: Path, public: Authority, case: str
+) -> None:
+    authority, other = Authority(tmp_path), Authority(tmp_path, "other")
+    port = _member(authority, "" if case == "unknown before" else authority.file)
+    if case == "rotated":
+        trusted = Path(authority.file)
+        trusted.write_text(trusted.read_text() + Path(other.file).read_text())
+    elif case == "no trust store":
+        Path(public.file).unlink()
+    issuer = {"same": authority, "public": public}.get(case, other)
+    issuer.pair("server", "new", ["a.test", "127.0.0.1"])
+    assert served_name(port.incoming().context(), "a.test") == "new"
+
+
+def test_rejected_file_is_not_logged_as_reloaded_with_another(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    authority = Authority(tmp_path)
+    tls = _serve(authority)
+    caplog.set_level(logging.INFO)
+    authority.pair("a.test", "new", ["a.test"])
+    (tmp_path / "b.test.pem").write_text("half")
+    tls.context()
+    (line,) = (each for each in caplog.messages if each.startswith("reloaded"))
+    assert "a.test.pem" in line
+    assert "b.test" not in line
