@@ -186,4 +186,6 @@ def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event, ttl: i
         if child.is_running:
             child.stop()
             raise click.ClickException(f"{EXPIRED} The command was terminated.")
+        # Only a command that has finished undisturbed may have started a daemon on purpose.
+        child.stop(spares_daemons=not child.was_interrupted)
         return child.exit_code

@@ -117,7 +117,7 @@ class ChildProcess:
         self._process: subprocess.Popen[bytes] | None = None
         self._name = ""
         self._end_signal = 0
-        self._reaps = False
+        self._reaps = self._has_forwarded = False
         self._scan_at = self._kill_at = math.inf
         self.before_stop: Callable[[], None] = lambda: None
         self.is_ending = self.survives_quit = self.enforces_sigterm = False
@@ -141,6 +141,12 @@ class ChildProcess:
     def is_running(self) -> bool:
         """Whether the command was started and has not exited."""
         return self._process is not None and self._process.poll() is None
+
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether a signal killed the command, or one that may have ended it was forwarded."""
+        code = None if self._process is None else self._process.returncode
+        return self._has_forwarded or (code or 0) < 0
 
     @property
     def pid(self) -> int | None:
@@ -217,10 +223,16 @@ class ChildProcess:
             self._kill()
         return self.exit_code
 
-    def stop(self) -> None:
-        """Stop the command, then the descendants that outlive it, and kill them on timeout."""
+    def stop(self, *, spares_daemons: bool = False) -> None:
+        """Stop the command, then the descendants that outlive it, and kill them on timeout.
+
+        Args:
+            spares_daemons: Leave the descendants that have started a session of their own.
+        """
         if self._process is None:
             return
+        if spares_daemons and self._tree is not None:
+            self._tree.release_daemons()
         if self.is_running:
             self.before_stop()
         deadline = min(time.monotonic() + self._stop_seconds, self._kill_at)
@@ -266,6 +278,7 @@ class ChildProcess:
         return {} if self._tree is None else self._tree.scan()
 
     def _forward(self, number: int) -> None:
+        self._has_forwarded |= number not in signals.RESIZE
         is_stop = number in signals.TERMINATING or number == self._stop_signal
         if is_stop and not (self.survives_quit and number in signals.QUIT):
             self.is_ending, self._end_signal = True, number

@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from collections.abc import Iterable
 from typing import Final
 
 from kvstore.tools.processes.process_tree import (
@@ -16,15 +17,19 @@ from kvstore.tools.processes.process_tree import (
 POLL_SECONDS: Final = 0.05
 
 
-def stop_orphan(command: ProcessId, stop_signal: int, stop_seconds: float) -> bool:
+def stop_orphan(
+    command: ProcessId, stop_signal: int, stop_seconds: float, descendants: Iterable[ProcessId] = ()
+) -> bool:
     """Stop a command, then the descendants that outlive it, and kill them on timeout.
+
+    ``descendants`` are those that were seen earlier, and may have lost their parent since.
 
     Returns:
         Whether all of them have exited.
     """
     kill_at = time.monotonic() + stop_seconds
-    running, signaled = {command}, set[ProcessId]()
-    while running := _survivors(running):
+    running, signaled = {command, *descendants}, set[ProcessId]()
+    while running := survivors(running):
         now = time.monotonic()
         if now >= kill_at + KILL_SECONDS:
             return False
@@ -39,7 +44,7 @@ def stop_orphan(command: ProcessId, stop_signal: int, stop_seconds: float) -> bo
     return True
 
 
-def _survivors(known: set[ProcessId]) -> set[ProcessId]:
+def survivors(known: set[ProcessId]) -> set[ProcessId]:
     """Return the known processes that still run, and their descendants except our own branch.
 
     This process is such a descendant if its user has logged in through an orphaned sshd.

@@ -56,6 +56,13 @@ class ProcessTree:
         self._known = known | descendants_of(table, [os.getpid(), *(each.pid for each in known)])
         return {each: table[each] for each in sorted(self._known)}
 
+    def release_daemons(self) -> None:
+        """Remove from the tree the processes that have left this one's session."""
+        for each in self.scan():
+            with contextlib.suppress(OSError):
+                if os.getsid(each.pid) != os.getsid(0):
+                    self._inherited.add(each)
+
 
 def identify(pid: int) -> ProcessId | None:
     """Return the identity of a running process, or None if it has exited or is not visible."""

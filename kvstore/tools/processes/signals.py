@@ -20,6 +20,8 @@ TERMINATING: Final = frozenset(_available("SIGINT", "SIGQUIT", "SIGTERM", "SIGBR
 FORWARDED: Final = (*sorted(TERMINATING), *_available("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"))
 QUIT: Final = _available("SIGQUIT", "SIGBREAK")
 """The signal of Ctrl-Backslash, or of Ctrl-Break on Windows."""
+RESIZE: Final = _available("SIGWINCH")
+"""The only forwarded signal that does not end a program by default."""
 POLL_SECONDS: Final = 0.1
 """The longest wait of the main thread.
 

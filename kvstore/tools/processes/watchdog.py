@@ -6,6 +6,7 @@ Linux's ``PR_SET_PDEATHSIG`` would reach only the command itself, and not the ch
 
 import contextlib
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -14,8 +15,8 @@ from pathlib import Path
 
 import kvstore
 from kvstore.shared.runtime.portable import is_posix
-from kvstore.tools.processes.child_process import start
-from kvstore.tools.processes.orphan import stop_orphan
+from kvstore.tools.processes.child_process import SCAN_SECONDS, start
+from kvstore.tools.processes.orphan import stop_orphan, survivors
 from kvstore.tools.processes.process_tree import identify
 
 
@@ -51,8 +52,11 @@ def watchdog(stop_seconds: float) -> Iterator[Callable[[int], None]]:
 def _watch(stop_seconds: float) -> None:
     line = sys.stdin.buffer.readline()
     if line and (command := identify(int(line))):
-        sys.stdin.buffer.read()
-        stop_orphan(command, signal.SIGTERM, stop_seconds)
+        # The command may exit before its parent is killed, and leave children of its own.
+        known = survivors({command})
+        while not select.select([sys.stdin], [], [], SCAN_SECONDS)[0]:
+            known = survivors(known)
+        stop_orphan(command, signal.SIGTERM, stop_seconds, known)
         with contextlib.suppress(OSError):
             os.write(2, b"kvstore was killed, so its command was stopped\n")
 

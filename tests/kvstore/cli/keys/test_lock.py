@@ -1,6 +1,8 @@
 """Tests for ``kvstore lock`` and ``kvstore elect``."""
 
 import logging
+import os
+import signal
 import sys
 from contextlib import AbstractContextManager
 from typing import Any
@@ -11,6 +13,7 @@ from kvstore.cli.keys import lock as lock_commands
 from kvstore.client import ClusterChangedError, WatchCanceledError
 from kvstore.errors import Code, KvError
 from kvstore.tools.common import retry
+from kvstore.tools.processes.process_tree import identify
 from kvstore.types import Event, EventType, KeyValue, RangeResponse, ResponseHeader, WatchResponse
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -178,3 +181,36 @@ def test_value_is_required_to_campaign_and_rejected_with_listen(fake, run):
     assert run("elect", "e")[0] == 2
     assert run("elect", "--listen", "e", "v")[0] == 2
     assert names(fake) == []
+
+
+LEAVE_CHILD = """
+import os, signal, subprocess, sys, time
+child = subprocess.Popen(["sleep", "100"], start_new_session={is_daemon})
+print(child.pid, flush=True)
+{ending}
+"""
+
+
+@pytest.mark.parametrize("is_daemon", [False, True])
+@pytest.mark.parametrize(
+    ("ending", "code"),
+    [
+        ("os.kill(os.getppid(), signal.SIGHUP); time.sleep(100)", 129),
+        ("os.kill(os.getppid(), signal.SIGUSR1); time.sleep(100)", 128 + signal.SIGUSR1),
+        ("os.kill(os.getpid(), signal.SIGKILL)", 137),
+        ("", 0),
+    ],
+    ids=["hangup", "other signal", "killed", "finished"],
+)
+def test_processes_of_the_command_end_with_the_lock(held, run, ending, code, is_daemon):
+    script = LEAVE_CHILD.format(is_daemon=is_daemon, ending=ending)
+    # Under nohup, the signal would be ignored.
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    try:
+        result = run("lock", "lock", sys.executable, "-c", script)
+    finally:
+        signal.signal(signal.SIGHUP, before)
+    if survivor := identify(int(result[1])):
+        os.kill(survivor.pid, signal.SIGKILL)
+    assert result[0] == code
+    assert bool(survivor) is (is_daemon and not ending)
