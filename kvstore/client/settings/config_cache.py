@@ -16,6 +16,7 @@ from kvstore.atomic_file import keep_owner, replace_file
 from kvstore.client.models import quote_key
 from kvstore.client.settings.config_view import ConfigView
 from kvstore.client.settings.document_rules import DocumentRule
+from kvstore.errors import Code, KvError
 from kvstore.types.definitions import Definition
 
 log = logging.getLogger("kvstore.client")
@@ -72,6 +73,14 @@ class DefaultCachePath(msgspec.Struct, frozen=True):
 def is_own(status: os.stat_result) -> bool:
     """Return whether a file belongs to this process's user. Windows has no such owners."""
     return not hasattr(os, "geteuid") or status.st_uid == os.geteuid()
+
+
+def delete_if_revoked(cache: object, error: KvError) -> None:
+    """Delete a default cache if the cluster has refused its reader, as the agent does."""
+    is_refusal = error.code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
+    if is_refusal and isinstance(cache, DefaultCachePath):
+        with suppress(OSError):
+            cache.path.unlink()
 
 
 class ConfigCache:

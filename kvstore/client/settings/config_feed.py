@@ -11,12 +11,12 @@ import kvstore.types as t
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.settings.brief_read import read_briefly
-from kvstore.client.settings.config_cache import CachedView, ConfigCache
+from kvstore.client.settings.config_cache import CachedView, ConfigCache, delete_if_revoked
 from kvstore.client.settings.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.settings.config_view import ConfigView, ViewReader
 from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.settings.turns import Turns
-from kvstore.client.settings.workers import join_parent, join_program
+from kvstore.client.settings.workers import join_parent, join_program, new_session
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.order import PAUSE_SECONDS_MAX
@@ -112,6 +112,7 @@ class BaseConfigFeed:
             None if cache is None else ConfigCache(cache, self._reporter.prefixes, name, definition)
         )
         self._is_cache_default = self._cache is not None and self._cache.is_default
+        self._cache_path = cache
         self._outage = defined.outage if defined else None
         self._cache_thread = CacheThread(cache)
         self._accepted: ConfigView | None = None
@@ -192,6 +193,7 @@ class BaseConfigFeed:
         if isinstance(result, ConfigView):
             self._latest, self._is_fresh = result, True
         elif is_access_denied(result) or (self._is_cache_default and not is_transient(result)):
+            delete_if_revoked(self._cache_path, result)
             raise result
         else:
             self._status.report(result)
@@ -300,7 +302,7 @@ class BaseConfigFeed:
             await sender.close(failure)
 
     def _new_reader(self) -> ViewReader:
-        self._reporter.session = os.urandom(8).hex()
+        self._reporter.session = new_session(self._reporter, os.getpid())
         return ViewReader(
             self._transport, self._reporter, self._status, with_rules=self._with_rules
         )
@@ -348,6 +350,7 @@ class BaseConfigFeed:
                 except KvError as error:
                     if not self.closed:
                         self._status.report(error)
+                        delete_if_revoked(self._cache_path, error)
                     await rest(self._transport.jitter(PAUSE_SECONDS_MAX))
                 else:
                     self._publish(view)

@@ -3,6 +3,7 @@
 import functools
 import logging
 import os
+from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -12,7 +13,12 @@ import kvstore.types as t
 from kvstore.client.lease import PAUSE_SECONDS, RENEWALS_PER_TTL
 from kvstore.client.settings.config_view import is_unsupported
 from kvstore.client.settings.turns import Turns
-from kvstore.client.settings.workers import ExitHooks, announce_instances
+from kvstore.client.settings.workers import (
+    ExitHooks,
+    announce_instances,
+    watch_terminations,
+    worker_of,
+)
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync import Transport
@@ -28,6 +34,10 @@ CANARY_EXIT_SECONDS: Final = 8.0
 """A canary tries for as long as an election may take, because an expiry counts as a crash."""
 FORK_SECONDS: Final = 0.25
 """How long a forked child waits before it reports. An ``exec`` would then look like a crash."""
+TERMINATED_SECONDS: Final = 0.25
+"""How long the last report of a terminated worker may be in flight. Its removal must follow it."""
+TERMINATED_MAX: Final = 1024
+"""How many terminated workers await the removal of their reports. Older reports expire."""
 
 _SENDERS: Final[dict[ReportSender, int]] = {}
 """The open senders, and the ID of the process that each belongs to."""
@@ -57,6 +67,7 @@ class ReportSender:
         self._kept_files: list[str] = []
         self._file_access: t.FileAccess | None = None
         self._worker_access: list[t.FileAccess] = []
+        self._terminated: deque[int] = deque(maxlen=TERMINATED_MAX)
         self._wakeup = transport.signal()
         self._finished = transport.signal()
         self._closed = False
@@ -106,6 +117,12 @@ class ReportSender:
         if isinstance(self.transport, Transport):
             _exit_hooks().forget()
 
+    def note_terminated(self, pid: int) -> None:
+        """Report a planned exit for a worker that this process has terminated."""
+        if self._heartbeat.may_be_worker:
+            self._terminated.append(pid)
+            self._wakeup.set()
+
     async def close(self, failure: str = "") -> None:
         """Stop reporting, and wait briefly until the report is removed.
 
@@ -140,15 +157,38 @@ class ReportSender:
             sent = None
             while not self._closed:
                 sent = self._report
-                await self._wakeup.wait(await self._send())
+                seconds = await self._send()
+                if self._terminated:
+                    renew_at = clock() + seconds
+                    await self._remove_terminated(renew_at)
+                    seconds = max(renew_at - clock(), 0)
+                await self._wakeup.wait(seconds)
             # A worker may exit before its first result is sent, and so may every later worker.
             if sent is not None and self._report is not sent and self.reporter.main_session:
                 await self._send()
             # Removing it here, rather than in ``close``, orders it after the last report.
             if sent is not None or self._failure:
                 await self._remove()
+            if self._terminated:
+                await self._remove_terminated(clock() + REMOVE_SECONDS)
         finally:
             self._finished.set()
+
+    async def _remove_terminated(self, deadline: float) -> None:
+        """Remove the reports of terminated workers, whose expiry would count as a crash."""
+        count = len(self._terminated)
+        await self._finished.wait(TERMINATED_SECONDS)
+        for _ in range(count):
+            pid = self._terminated.popleft()
+            removal = t.ConfigReportRequest(worker_of(self.reporter, pid), remove=True)
+            try:
+                await self.transport.invoke(calls.CONFIG_REPORT, removal, seconds=REMOVE_SECONDS)
+            except KvError as error:
+                if is_transient(error):
+                    self._terminated.append(pid)
+                    return
+            if self.transport.clock() >= deadline:
+                return
 
     async def _remove(self) -> None:
         """Remove the report. A canary retries even if no member accepts a connection."""
@@ -230,7 +270,14 @@ def _own_senders() -> list[ReportSender]:
 
 @functools.cache
 def _exit_hooks() -> ExitHooks:
+    watch_terminations(_note_terminated)
     return ExitHooks(_close_all)
+
+
+def _note_terminated(pid: int) -> None:
+    for sender in _own_senders():
+        if isinstance(sender.transport, Transport):
+            sender.note_terminated(pid)
 
 
 def _close_all(failure: str) -> None:

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import kvstore.types as t
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.settings.brief_read import read_briefly
-from kvstore.client.settings.config_cache import ConfigCache, DefaultCachePath
+from kvstore.client.settings.config_cache import ConfigCache, DefaultCachePath, delete_if_revoked
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.retry import is_access_denied, is_transient
 from kvstore.errors import ErrorKind, KvError
@@ -69,6 +69,7 @@ async def resolve_service(
         elif is_access_denied(result) or (
             isinstance(cache, DefaultCachePath) and not is_transient(result)
         ):
+            delete_if_revoked(cache, result)
             raise result
         elif ErrorKind.UNDEFINED_SERVICE.matches(result):
             log.warning("using the definition in %s; %s", cache, result.message)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Container, Iterable
 from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
+lazy from multiprocessing.process import BaseProcess
 
 import msgspec
 
@@ -40,7 +41,7 @@ def join_program(reporter: t.Reporter, sessions_in_use: Container[str]) -> None:
     for layers, name, session in _parent_instances():
         if layers == _layers_digest(reporter) and session not in sessions_in_use:
             reporter.main_name, reporter.main_session = name, session
-            reporter.name = _with_pid(reporter.name)
+            reporter.name = _with_pid(name or reporter.name, os.getpid())
             return
     if (secret := _program_secret()) is None:
         return
@@ -50,18 +51,51 @@ def join_program(reporter: t.Reporter, sessions_in_use: Container[str]) -> None:
         hashlib.blake2b(secret + seed.encode(), digest_size=8).hexdigest() for seed in seeds
     )
     reporter.main_session = next(each for each in sessions if each not in sessions_in_use)
-    reporter.name = _with_pid(reporter.name)
+    reporter.name = _with_pid(reporter.name, os.getpid())
 
 
 def join_parent(reporter: t.Reporter) -> None:
     """Make a reporter that was inherited through a fork a worker of its parent's instance."""
     if not reporter.name:
         return
-    if reporter.main_session:
-        reporter.name = _with_pid(reporter.name.rpartition("-")[0])
-    else:
-        reporter.main_name, reporter.main_session = reporter.name, reporter.session
-        reporter.name = _with_pid(reporter.name)
+    worker = worker_of(reporter, os.getpid())
+    reporter.name = worker.name
+    reporter.main_name, reporter.main_session = worker.main_name, worker.main_session
+
+
+def worker_of(parent: t.Reporter, pid: int) -> t.Reporter:
+    """Return the reporter that a child process has for an instance of its parent."""
+    worker = msgspec.structs.replace(parent)
+    if not parent.main_session:
+        worker.main_name, worker.main_session = parent.name, parent.session
+    worker.name = _with_pid(worker.main_name or parent.name.rpartition("-")[0], pid)
+    worker.session = new_session(worker, pid)
+    return worker
+
+
+def new_session(reporter: t.Reporter, pid: int) -> str:
+    """Return a process's session. A worker's is predictable, so that its parent can end it."""
+    if not reporter.main_session:
+        return os.urandom(8).hex()
+    return hashlib.blake2b(f"{reporter.main_session} {pid}".encode(), digest_size=8).hexdigest()
+
+
+def watch_terminations(on_terminate: Callable[[int], None]) -> None:
+    """Call a function with the ID of each live worker that ``multiprocessing`` terminates.
+
+    A pool does that at the end of its ``with`` block. The worker cannot report this exit itself:
+    with a handler for SIGTERM, it would keep running for as long as it is in a C function.
+    """
+    terminate = BaseProcess.terminate
+
+    @functools.wraps(terminate)
+    def noting_terminate(self: BaseProcess) -> None:
+        pid = self.pid if self.exitcode is None else None
+        terminate(self)
+        if pid is not None:
+            on_terminate(pid)
+
+    BaseProcess.terminate = noting_terminate  # type: ignore[method-assign]
 
 
 def announce_instances(reporters: Iterable[t.Reporter]) -> None:
@@ -100,8 +134,8 @@ def _layers_digest(reporter: t.Reporter) -> str:
     return hashlib.blake2b(repr(reporter.prefixes).encode(), digest_size=8).hexdigest()
 
 
-def _with_pid(name: str) -> str:
-    suffix = f"-{os.getpid()}"
+def _with_pid(name: str, pid: int) -> str:
+    suffix = f"-{pid}"
     return name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
 
 

@@ -71,6 +71,23 @@ with contextlib.suppress(SystemExit):
 print("survived", flush=True)
 changed.wait()
 """
+POOL = """
+import multiprocessing, os, signal, sys, time
+import kvstore
+
+settings = kvstore.connect({url!r}).settings(dict[str, int], {prefix!r}, instance="shop", ttl=4)
+
+def work():
+    time.sleep(1.5)
+    if settings.value["limit"] == 13:
+        os.kill(os.getpid(), signal.SIGKILL)
+
+if __name__ == "__main__":
+    while True:
+        with multiprocessing.get_context(sys.argv[1]).Pool(1) as pool:
+            pool.apply_async(work).wait(10)
+        print("ended", flush=True)
+"""
 GUNICORN = ["-m", "gunicorn", "--no-control-socket", "--workers=2", "--max-requests=5"]
 PROGRAMS = {
     "gunicorn": [*GUNICORN, "--chdir={directory}", "--bind={address}", "app"],
@@ -164,5 +181,30 @@ def test_exit_that_was_caught_before_a_rollout_is_not_its_crash(
             assert kvstore("rollout", str(source), "--detach", "--endpoints", url).returncode == 0
             exits = wait_for("the instance exits", lambda: status().exits, WAIT_SECONDS)
             assert [(each.name, each.error) for each in exits] == [("shop", "")]
+        finally:
+            program.stop()
+
+
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
+def test_terminated_pool_is_harmless_and_a_killed_worker_rolls_back(
+    new_cluster: ClusterMaker, tmp_path: Path, method: str
+) -> None:
+    (url,) = new_cluster(size=1).urls
+    script = tmp_path / "app.py"
+    script.write_text(POOL.format(url=url, prefix=PREFIX))
+    program = Program("app", [sys.executable, str(script), method], tmp_path / "app.log")
+
+    def roll_out(limit: str, bake: str) -> str:
+        options = ("--rollout", f"--bake={bake}", "--endpoints", url)
+        result = kvstore("put", f"{PREFIX}limit", limit, *options)
+        return (result.stdout + result.stderr).decode()
+
+    with connect(url) as db:
+        db.put(f"{PREFIX}limit", "1")
+        program.start()
+        try:
+            wait_for("a pool has ended", lambda: "ended" in program.output(), WAIT_SECONDS)
+            assert "was committed" in roll_out("2", "8s"), program.log()
+            assert "a process of shop died" in roll_out("13", "1m"), program.log()
         finally:
             program.stop()
