@@ -14,6 +14,11 @@ _ADVICE: Final = (
     "'kvstore snapshot save --allow-stale FILE'. If you cannot log in, stop it, and copy its data "
     "directory. 'kvstore recover DIR' creates a cluster from that copy"
 )
+_STALE_ADVICE: Final = (
+    "Logging in with a password needs a quorum, even with --allow-stale. If a majority is lost, "
+    "stop a survivor, and copy its data directory. 'kvstore recover DIR' creates a cluster from "
+    "that copy"
+)
 
 
 def confirmed_header(client: Client) -> ResponseHeader:
@@ -27,12 +32,13 @@ def confirmed_header(client: Client) -> ResponseHeader:
 
 
 @contextmanager
-def survivor_advice() -> Iterator[None]:
+def survivor_advice(*, allows_stale: bool = False) -> Iterator[None]:
     """Add the advice to the hint of any error that an outage causes."""
+    advice = _STALE_ADVICE if allows_stale else _ADVICE
     try:
         yield
     except KvError as error:
         hint = hint_for(error).removesuffix(".")
-        if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED) and _ADVICE not in hint:
-            error.hint = f"{hint}. {_ADVICE}" if hint else _ADVICE
+        if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED) and advice not in hint:
+            error.hint = f"{hint}. {advice}" if hint else advice
         raise

@@ -61,7 +61,7 @@ def save(client: Client, file: str, encryption: Encryption, *, allow_stale: bool
     def fetch(write: Callable[[bytes], object]) -> None:
         downloads.append(client.save_snapshot(write, progress=_DownloadProgress()))
 
-    with survivor_advice():
+    with survivor_advice(allows_stale=allow_stale):
         header = ResponseHeader() if allow_stale else _current_header(client)
         recipients = encryption.recipients(client)
         source = BackupSource(header.cluster_id, header.revision, fetch, allows_etcd=True)
@@ -93,6 +93,9 @@ def _checked_path(file: str) -> Path:
                 "FILE must be a regular file, not standard output, a pipe or a device, because the "
                 "snapshot is read back and verified; save it to a file, and pass that file on"
             )
+        if path.is_symlink():
+            # Replacing the link would leave an old snapshot at its target.
+            path = Path(os.path.realpath(path))
         # A missing directory is probably a mistake, or a volume that is not mounted.
         path.parent.stat()
     return path

@@ -4,7 +4,6 @@ They match etcdctl's global flags. A flag takes precedence over its ``KVSTORE_â€
 takes precedence over its ``ETCDCTL_â€¦`` variable and then the ``--config`` file.
 """
 
-import contextlib
 import copy
 import functools
 import math
@@ -24,6 +23,7 @@ from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.errors import NoHealthReportError
 from kvstore.types import StatusRequest, calls
 from kvstore.util.quorum_advice import RESTORE_MAJORITY
+lazy from kvstore.tools.doctor.probe import is_leaderless
 lazy from kvstore.util.durations import nanoseconds
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
@@ -472,11 +472,15 @@ def _leaderless_hint(client: Client) -> str:
     transport, leaderless = client.transport, []
     seconds = min(_STATUS_SECONDS, transport.timeout_seconds)
     for endpoint in transport.endpoints:
-        with contextlib.suppress(KvError):
+        try:
             status = transport.invoke(calls.STATUS, StatusRequest(), only=endpoint, seconds=seconds)
             if ErrorKind.NO_LEADER.message not in run(status).errors:
                 return ""
-            leaderless.append(endpoint.url)
+        except KvError as error:
+            # The status needs credentials, which 'kvstore login' does not have yet.
+            if isinstance(error, UnreachableError) or not is_leaderless(client, endpoint, seconds):
+                continue
+        leaderless.append(endpoint.url)
     return f"no leader at {', '.join(leaderless)}: {RESTORE_MAJORITY}" if leaderless else ""
 
 

@@ -66,7 +66,10 @@ def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
     """Yield why a variable will not read back as written, with ``{}`` in place of its name."""
     quote = written[0] if written.startswith(("'", '"')) else ""
     if _VARIABLE.search(value) or (quote != "'" and _BARE_VARIABLE.search(value)):
-        yield "$NAME and ${{NAME}} are stored as written, not expanded, in {}"
+        yield (
+            "$NAME and ${{NAME}} are stored as written, not expanded, in {}; "
+            "'kvstore run --expand' fills in ${{NAME}}"
+        )
     if not written.startswith(quote + value + quote):
         yield "backslashes in quotes are read as escapes in {}: to keep them, double each one"
     variable = variable_name(name.encode()).decode()
@@ -77,6 +80,8 @@ def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
         )
     elif not is_variable_name(variable):
         yield "a variable's name must be ASCII and cannot start with a digit: rename {}"
+    elif variable != name and is_variable_name(name):
+        yield "variables read back in upper case: use 'kvstore run --keep-case', or rename {}"
     elif variable != name:
         yield "variables read back in upper case, with _ for punctuation: rename {}"
     try:

@@ -111,6 +111,11 @@ def _now() -> float:
     return time.time()  # noqa: TID251
 
 
+def is_leaderless(client: Client, endpoint: Endpoint, seconds: float) -> bool:
+    """Return whether a member's ``/health``, which needs no credentials, reports no leader."""
+    return _HealthRequest(client, endpoint, seconds).is_leaderless()
+
+
 class _HealthRequest:
     """A health request to one endpoint, made on dedicated connections.
 
@@ -178,6 +183,13 @@ class _HealthRequest:
             for each in health.members
         ]
         return msgspec.structs.replace(health, members=tuple(members))
+
+    def is_leaderless(self) -> bool:
+        """Return whether ``/health`` gives etcd's reason for a member without a leader."""
+        try:
+            return b"RAFT NO LEADER" in self._send("GET", "/health", self._seconds)[1]
+        except OSError, http.client.HTTPException:
+            return False
 
     def _failed_checks(self) -> tuple[str, ...]:
         try:

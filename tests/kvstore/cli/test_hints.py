@@ -175,3 +175,15 @@ def test_timeout_without_a_leader_names_that_cause(run, monkeypatch, has_leader)
     err = run("--endpoints=n1.invalid:1", "get", "a")[2]
     assert ("no leader at http://n1.invalid:1: a majority" in err) is not has_leader
     assert ("raise --command-timeout" in err) is has_leader
+
+
+def test_timeout_without_credentials_names_a_lost_leader(run, monkeypatch):
+    async def invoke(_, row, request, **options):
+        if row is calls.STATUS:
+            raise ErrorKind.USER_EMPTY.error()
+        raise UnreachableError(Code.UNAVAILABLE, "no response from http://n1:1: timed out")
+
+    health = 503, b'{"health":"false","reason":"RAFT NO LEADER"}'
+    monkeypatch.setattr(Transport, "invoke", invoke)
+    monkeypatch.setattr("kvstore.tools.doctor.probe._HealthRequest._send", lambda *_: health)
+    assert "no leader at http://n1.invalid:1" in run("--endpoints=n1.invalid:1", "get", "a")[2]

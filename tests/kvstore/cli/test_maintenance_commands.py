@@ -331,3 +331,22 @@ def test_progress_is_shown_on_a_terminal_only_when_it_grows(capsys, monkeypatch)
 def test_server_error_is_printed(fake, run):
     fake.responses["compact"] = ErrorKind.FUTURE_REVISION.error()
     assert run("compaction", "1") == (1, b"", f"error: {ErrorKind.FUTURE_REVISION.message}\n")
+
+
+def test_failed_stale_snapshot_advises_another_way(fake, run, tmp_path, monkeypatch):
+    failure = given(error=ErrorKind.NO_LEADER.error())
+    monkeypatch.setattr(fake, "save_snapshot", failure, raising=False)
+    err = run("snapshot", "save", str(tmp_path / "backup"), "--allow-stale")[2]
+    assert "password needs a quorum" in err
+    assert "save --allow-stale" not in err
+
+
+@pytest.mark.usefixtures("quorum")
+def test_snapshot_is_saved_at_the_target_of_a_link(fake, run, tmp_path, monkeypatch):
+    monkeypatch.setattr(fake, "save_snapshot", given(SENT), raising=False)
+    link, target = tmp_path / "link", tmp_path / "target"
+    target.write_bytes(b"before")
+    link.symlink_to(target)
+    assert run("snapshot", "save", str(link))[0] == 0
+    assert link.is_symlink()
+    assert target.read_bytes() == SENT

@@ -197,6 +197,8 @@ def test_key_files_keep_their_meaning():
         ("a.env", b"ENV=production", "protected variables: rename ENV"),
         ("a.env", b"2FA=on", "cannot start with a digit: rename 2FA"),
         ("a.env", b"Db__Host=a", "upper case"),
+        ("a.env", b"TF_VAR_db=a", "run --keep-case"),
+        ("a.env", b"A=${B}", "run --expand"),
         ("a.env", b"A=a'b\"c#d", "cannot quote the value of A"),
         ("a.ini", b'[a]\nb = "c"', "quotes are part of the value in a/b"),
         ("a.ini", b"a = 1 ;note", "not a comment, in a"),
