@@ -76,9 +76,9 @@ def is_own(status: os.stat_result) -> bool:
 
 
 def delete_if_revoked(cache: object, error: KvError) -> None:
-    """Delete a default cache if the cluster has refused its reader, as the agent does."""
-    is_refusal = error.code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
-    if is_refusal and isinstance(cache, DefaultCachePath):
+    """Delete a default cache if the cluster has rejected its reader, as the agent does."""
+    is_denied = error.code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
+    if is_denied and isinstance(cache, DefaultCachePath):
         with suppress(OSError):
             cache.path.unlink()
 

@@ -180,7 +180,7 @@ def test_cache_of_another_user_is_not_used(run, fail, monkeypatch):
 
 @pytest.mark.parametrize("kind", [ErrorKind.INVALID_AUTH_TOKEN, ErrorKind.PERMISSION_DENIED])
 @pytest.mark.parametrize("command", [FILE, ("run", "--service=web", "--dir=conf")])
-def test_refusal_deletes_the_cache(db, run, fail, command, kind):
+def test_denied_access_deletes_the_cache(db, run, fail, command, kind):
     db.put("service-definitions/web", '{"layers": ["a/"]}')
     assert run(*command, "true")[0] == 0
     fail(kind.error())
