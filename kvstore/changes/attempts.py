@@ -40,4 +40,4 @@ async def repeat(
         if not host.has_time():
             break
         response.rejection, response.notices = None, []
-    raise contended()
+    raise contended(host.busy_key)

@@ -1,6 +1,6 @@
 """Makes a change from a command: in a member if it can, or else with the same engine here."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -169,10 +169,15 @@ class ClientHost:
         self._progress = progress
         self.has_message = has_message
         self.is_emergency = is_emergency
+        self.busy_key = b""
         self.kept_routes = KeptRoutes()
 
     def depend_only_on(self, _keys: Iterable[bytes], /) -> None:
         """Do nothing: only a plan's own conditions guard its write."""
+
+    def depend_on_names(self, _prefix: bytes, _keys: Collection[bytes], /) -> bool:
+        """Return False: only a member records reads."""
+        return False
 
     async def is_settled(self) -> bool:
         """Return True: only a member records reads."""

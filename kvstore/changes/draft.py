@@ -19,6 +19,8 @@ class Draft(NamedTuple):
         guards: The conditions of its one transaction. Without them, each change requires only
             that its key is unchanged, and the plan may be split.
         depends_on: Without guards, the only keys whose values matter, if that is not all it read.
+        related_to: The keys to whose names a stored key must be related to affect the plan, if
+            that is so and no schema applies.
         leases: The lease of each written key. Without them, each key keeps its lease.
         origins: The source of each copied key.
         lines: The line of each key in the request's document.
@@ -53,6 +55,7 @@ class Draft(NamedTuple):
     may_empty: bool = True
     retires: bool = False
     depends_on: Collection[bytes] | None = None
+    related_to: Collection[bytes] | None = None
 
     def batch(self) -> t.BatchRequest:
         """Return the transaction that makes all changes, unless the keys have changed."""

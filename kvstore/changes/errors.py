@@ -49,10 +49,11 @@ def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> Kv
     )
 
 
-def contended() -> KvError:
+def contended(busy_key: bytes = b"") -> KvError:
     """Return the error for a change that other writes keep invalidating."""
+    example = f", such as those of {escape_bytes(busy_key)}" if busy_key else ""
     return ErrorKind.CONTENDED.detailed(
-        "nothing was written: there are too many other writes; retry"
+        f"nothing was written: there are too many other writes{example}; retry"
     )
 
 

@@ -1,6 +1,6 @@
 """The program in which the engine runs: a member, or a command whose server cannot run it."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ class Host(Protocol):
         is_emergency: Whether the caller asks to bypass the rollout rules.
         may_split: Whether a plan may take several transactions.
         arrival_revision: The store's revision when the request arrived, or 0 if that is now.
+        busy_key: A key that the caller may read, and that has caused a conflict, if any is known.
         kept_routes: The routes that earlier changes have parsed.
     """
 
@@ -27,6 +28,7 @@ class Host(Protocol):
     is_emergency: bool
     may_split: bool
     arrival_revision: int
+    busy_key: bytes
     kept_routes: KeptRoutes
 
     @property
@@ -39,6 +41,9 @@ class Host(Protocol):
 
     def depend_only_on(self, keys: Iterable[bytes], /) -> None:
         """Let the other keys that were read so far change their values, but not their types."""
+
+    def depend_on_names(self, prefix: bytes, keys: Collection[bytes], /) -> bool:
+        """Let unrelated names under a prefix change, and return whether the others are guarded."""
 
     async def is_settled(self) -> bool:
         """Return whether this attempt has sent its write, or what it has read is unchanged."""

@@ -52,11 +52,7 @@ async def _attempt(
         response.rejection.kind = ErrorKind.INVALID_SOURCE.label
         response.rejection.is_invalid_source = True
         return True
-    # A busy key must not starve a plan that names the values that it depends on.
-    if request.planned or draft.guards is not None:
-        host.depend_only_on(())
-    elif draft.depends_on is not None:
-        host.depend_only_on(draft.depends_on)
+    draft = _narrowed(host, request, draft)
     if request.planned:
         draft = _as_planned(host, draft, request, response)
     draft = await _with_marks(host, request, draft)
@@ -64,6 +60,23 @@ async def _attempt(
     response.notices[:0] = undone
     change = await _check(host, request, draft, response)
     return not change.transactions or await _commit(change, response)
+
+
+def _narrowed(host: Host, request: t.ChangeRequest, draft: Draft) -> Draft:
+    """Keep a busy key from starving a plan that names the keys that it depends on."""
+    if request.planned:
+        host.depend_only_on(())
+    elif draft.guards is not None:
+        host.depend_only_on(draft.related_to or ())
+    elif draft.depends_on is not None:
+        host.depend_only_on(draft.depends_on)
+    plan = draft.plan
+    if draft.related_to is None or any(each.schema for each in plan.policies):
+        return draft
+    if host.depend_on_names(plan.prefix, draft.related_to) and draft.guards is not None:
+        # The conflict ranges replace the condition that no key at all was created.
+        return draft._replace(guards=[each for each in draft.guards if not each.range_end])
+    return draft
 
 
 def _skips_changed(host: Host, request: t.ChangeRequest, draft: Draft) -> bool:

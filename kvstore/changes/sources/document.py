@@ -183,7 +183,14 @@ def plan_write(
     lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if write.whole else leaves)}
     names = [*(leaf.name for leaf in body.leaves), *source.values, *removed] if prune else None
     return Draft(
-        plan, listing, guards, lines=lines, objection=objection, named=names, is_document=True
+        plan,
+        listing,
+        guards,
+        lines=lines,
+        objection=objection,
+        named=names,
+        is_document=True,
+        related_to=_named_keys(result) if is_loose else None,
     )
 
 
@@ -246,6 +253,10 @@ def _properties(key: bytes, value: bytes) -> list[bytes]:
     return [key]
 
 
+def _named_keys(result: ChangeSet) -> set[bytes]:
+    return {*result.wanted, *(change.key for change in result.changes)}
+
+
 def _guards(
     prefix: bytes, listing: Listing, result: ChangeSet, *, only_named: bool
 ) -> list[t.Compare]:
@@ -254,7 +265,7 @@ def _guards(
     remaining: list[t.Compare] = []
     if only_named:
         # Frequent writes to other keys must not starve a patch.
-        keys = result.wanted | {change.key for change in result.changes}
+        keys = _named_keys(result)
         guarded = [change for change in guarded if change.key in keys]
         if all(change.value is None for change in result.changes):
             # Two patches must not each count on the other's key to keep the layer in existence.

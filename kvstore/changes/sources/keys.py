@@ -71,6 +71,7 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     doubt = _missing_slash(request, source, listing)
     if key and not doubt:
         doubt = split_file_objection(request, key, listing.items, layers)
+    given = [prefix + name for name in source.values]
     return Draft(
         plan._replace(notices=notices),
         listing,
@@ -79,7 +80,8 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
         exemptions=COMPARISON if keys.compare_only else of_desired_state(request, plan.changes),
         is_document=bool(keys.split_file),
         may_empty=keys.may_empty,
-        depends_on=None if prune else [prefix + name for name in source.values],
+        depends_on=None if prune else given,
+        related_to=None if prune else [*given, *(each.key for each in plan.changes)],
     )
 
 

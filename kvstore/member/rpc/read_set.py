@@ -10,6 +10,9 @@ only the keys that have changed::
     revision   10               14                   15
                plan and check   refresh: recheck     propose with revision 14
                                 the changes 11..14
+
+Reads *by name* are those of layers, in which a key with an unrelated name does not conflict at all
+(``related_names.py``).
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -20,10 +23,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.rpc.related_names import RelatedNames
 from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES, reaches
 from kvstore.store.apply.policies import changed_since
 from kvstore.store.commands import NO_METADATA, ConflictRanges, WriteMetadata
-from kvstore.store.mvcc.footprint import Footprint, Ranges
+from kvstore.store.mvcc.footprint import Detail, Footprint, Ranges
 from kvstore.store.mvcc.keyrange import upper_bound
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.time_slicing import Budget, Sliced
@@ -31,6 +35,7 @@ from kvstore.util.time_slicing import Budget, Sliced
 if TYPE_CHECKING:
     from kvstore.store.apply import StateMachine
     from kvstore.store.mvcc.store import Store
+    from kvstore.types import KeyValue
 
 RANGES_MAX: Final = 256
 """A command has at most this many ranges of each detail. Beyond that, neighbors are joined."""
@@ -54,7 +59,9 @@ class Access(Protocol):
 
 class _Part(NamedTuple):
     footprint: Footprint
-    recheck: Recheck
+    recheck: Recheck | None
+    """Without it, a change requires a new attempt."""
+    is_by_name: bool
 
 
 class ReadSet:
@@ -65,7 +72,15 @@ class ReadSet:
         footprint: The reads whose change requires a new attempt.
     """
 
-    __slots__ = ("_parts", "_policy_revision", "_sealed", "footprint", "revision")
+    __slots__ = (
+        "_busy_key",
+        "_names",
+        "_parts",
+        "_policy_revision",
+        "_sealed",
+        "footprint",
+        "revision",
+    )
 
     def __init__(self, store: Store) -> None:
         self.revision: int = store.revision
@@ -73,15 +88,37 @@ class ReadSet:
         self._policy_revision = store.policies.revision
         self._parts: list[_Part] = []
         self._sealed: WriteMetadata | None = None
+        self._names: RelatedNames | None = None
+        self._busy_key = b""
 
     @classmethod
     def begin(cls, machine: StateMachine) -> Self | None:
         """Return an empty set, or None if the cluster's state format has no conflict ranges."""
         return cls(machine.store) if machine.state_format >= FORMAT_WITH_CONFLICT_RANGES else None
 
+    @property
+    def names(self) -> RelatedNames:
+        """Decides which keys affect the reads by name. Until it has keys, all of them do."""
+        if self._names is None:
+            self._names = RelatedNames()
+        return self._names
+
     def add_part(self, footprint: Footprint, recheck: Recheck) -> None:
         """Add the reads of a check that can be repeated for only some keys."""
-        self._parts.append(_Part(footprint, recheck))
+        self._parts.append(_Part(footprint, recheck, is_by_name=False))
+
+    def add_by_name(self, footprint: Footprint, recheck: Recheck | None = None) -> None:
+        """Add ranges in which only related names matter, perhaps as a part."""
+        self._parts.append(_Part(footprint, recheck, is_by_name=True))
+
+    def busy_key(self, store: Store) -> bytes:
+        """Return a key that was read and has changed since, if one is known."""
+        if self._busy_key or not reaches(store, self.revision):
+            return self._busy_key
+        # A transaction's own conditions may have failed.
+        versions, _ = store.log_slice(store.log_position(self.revision + 1), _STEP)
+        keys = (each.key for each in versions)
+        return next((key for key in keys if self.footprint.detail_of(key) >= Detail.TYPES), b"")
 
     def is_latest(self, store: Store) -> bool:
         """Return whether no key and no policy at all has changed on this member."""
@@ -102,12 +139,15 @@ class ReadSet:
 
     def conflict_ranges(self) -> ConflictRanges:
         """Return the form that a command carries. It may cover more than was read."""
-        ranges = [*self.footprint, *(each for part in self._parts for each in part.footprint)]
+        ranges = [*self.footprint]
+        for part in self._parts:
+            ranges += self.names.with_gaps(part.footprint) if part.is_by_name else part.footprint
         return ConflictRanges(self.revision, self._policy_revision, bounded(ranges))
 
     async def is_unchanged(self, access: Access) -> bool:
-        """Return whether ``footprint`` is still the same on this member."""
-        return await access.sliced(partial(self._changes, access.store, [])) is not None
+        """Return whether nothing that requires a new attempt has changed on this member."""
+        parts = [each for each in self._parts if each.recheck is None]
+        return await access.sliced(partial(self._changes, access.store, parts)) is not None
 
     async def commit[T](
         self, access: Access, write: Callable[[], Awaitable[T]], has_time: Callable[[], bool]
@@ -137,7 +177,7 @@ class ReadSet:
         if changes is None:
             return False
         for part, keys in zip(self._parts, changes, strict=True):
-            if keys and not await part.recheck(list(keys)):
+            if keys and part.recheck and not await part.recheck(list(keys)):
                 return False
         self.revision, self._policy_revision = revision, policy_revision
         return True
@@ -161,13 +201,21 @@ class ReadSet:
             versions, position = store.log_slice(position, _STEP, end)
             for version in versions:
                 if self.footprint.is_changed_by(store, version):
+                    self._busy_key = version.key
                     return None
                 for part, keys in zip(parts, changes, strict=True):
-                    if part.footprint.is_changed_by(store, version):
+                    if self._affects(store, version, part):
+                        self._busy_key = version.key
+                        if part.recheck is None:
+                            return None
                         keys[version.key] = None
             if budget.spent():
                 yield
         return None
+
+    def _affects(self, store: Store, version: KeyValue, part: _Part) -> bool:
+        is_changed = part.footprint.is_changed_by(store, version)
+        return is_changed and not (part.is_by_name and self.names.exclude(version.key))
 
 
 def bounded(ranges: list[tuple[int, bytes, bytes]]) -> Ranges:

@@ -25,6 +25,9 @@ from kvstore.member.rpc.service import Service
 from kvstore.shared.ttl import is_lease_of, new_lease
 from kvstore.types import LeaseGrantRequest, LeaseId, LeaseRevokeRequest, RangeResponse
 
+NEW_LEASES_MAX: Final = 3
+"""How many leases a request grants, if each expires before its write commits."""
+
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
 
 
@@ -188,6 +191,22 @@ async def _write(
             # The lease expired because the write took longer than the TTL.
             if error != _NO_LEASE:
                 raise
+    for _ in range(NEW_LEASES_MAX):
+        try:
+            return await _write_with_new_lease(call, request, caller)
+        except KvError as error:
+            if error != _NO_LEASE:
+                raise
+    raise ErrorKind.CONTENDED.detailed(
+        f"nothing was written: the write kept taking longer than its TTL of {seconds} s; retry, or "
+        "use a longer TTL"
+    )
+
+
+async def _write_with_new_lease(
+    call: TtlWrite, request: RestRequest, caller: CallContext
+) -> HttpResponse:
+    service, seconds = call.service, call.seconds
     grant = LeaseGrantRequest(seconds, new_lease(required_key(request.path), seconds))
     lease = (await response_to(service.lease_grant, grant, caller)).ID
     try:

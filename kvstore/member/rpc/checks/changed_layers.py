@@ -15,7 +15,6 @@ is omitted if other names may matter too: under a schema, or below a stored obje
 """
 
 import asyncio
-import re
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
@@ -28,6 +27,7 @@ from kvstore.member.rpc.checks.same_type import may_be_container
 from kvstore.member.rpc.document_reads.snapshot import ActiveRollout, Changes, Snapshot, Values
 from kvstore.member.rpc.prefix_reads import policies_of, range_of
 from kvstore.member.rpc.records.rollouts import ranges_of
+from kvstore.member.rpc.related_names import comparable_name
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.ranges import Coverage
@@ -46,17 +46,10 @@ _SCANNED_KEYS_MAX: Final = 50_000
 _STEP: Final = 64
 _SCAN_STEP: Final = 1024
 _ITEM_BYTES: Final = 200
-_NAME_END: Final = re.compile(rb"[\[\x80-\xff]")
-_PUNCTUATION: Final = bytes(each for each in range(128) if not chr(each).isalnum())
 
 type Layers = tuple[bytes, ...]
 type ViewViolations = Callable[..., Awaitable[list[t.Violation]]]
 """A ``FindViolations`` that also takes a ``proposed`` policy."""
-
-
-def comparable_name(key: bytes) -> bytes:
-    """Return the letters and digits that all spellings of a relative key begin with."""
-    return _NAME_END.split(key, maxsplit=1)[0].translate(None, _PUNCTUATION).lower()
 
 
 class _Names:

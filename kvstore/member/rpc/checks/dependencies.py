@@ -7,6 +7,7 @@ a written key, or a layer that has one     the change starts again
 another layer of a reader, a definition    only the readers of that key are checked again
 =========================================  ======================================================
 
+In a layer, a key with an unrelated name has no effect, unless a reader of that layer has a schema.
 A scalar that is replaced by one of its type matters only under some schemas, and for a second
 spelling. The reports of instances are never guarded.
 """
@@ -21,11 +22,13 @@ from kvstore import types as t
 from kvstore.changes.layout import layouts_of
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.properties import PROPERTY_OF, loose_name
+from kvstore.documents.required_layers import has_keys
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.writes import Writes
-from kvstore.member.rpc.prefix_reads import chunks, policies_of
+from kvstore.member.rpc.prefix_reads import chunks, policies_of, range_of
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.readers.checked import CheckedReaders
+from kvstore.member.rpc.related_names import KEYS_MAX, RelatedNames
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.mvcc.footprint import VOLATILE, Detail, Footprint
 from kvstore.types.definitions import DEFINITIONS
@@ -82,6 +85,8 @@ class Dependencies:
         self._retyped = writes.retyped
         self._readers = writes.readers
         self._holds_for = holds_for
+        self._changed = Footprint()
+        """The layers that the change writes."""
         self._others = Footprint()
         """The definitions, and the layers that the change does not write."""
 
@@ -89,9 +94,10 @@ class Dependencies:
         """Add the reads."""
         await self._access.sliced(partial(self._add_keys, reads.footprint))
         await self._add_spellings(reads.footprint)
-        await self._add_layers(reads.footprint)
+        await self._add_layers(reads.footprint, reads.names)
         self._others.add_prefix(Detail.VALUES, DEFINITIONS)
-        reads.add_part(self._others, partial(self._recheck, reads.footprint))
+        reads.add_by_name(self._changed)
+        reads.add_by_name(self._others, partial(self._recheck, reads.footprint, reads.names))
 
     def _add_keys(self, own: Footprint, budget: Budget) -> Sliced[None]:
         request = self._request
@@ -123,25 +129,56 @@ class Dependencies:
                         if loose_name(each.key) in new:
                             own.add(Detail.VALUES, each.key)
 
-    async def _add_layers(self, own: Footprint) -> None:
+    async def _add_layers(self, own: Footprint, names: RelatedNames) -> None:
+        whole = {DEFINITIONS}
         for folder in await self._all_readers.host_folders(self._request.common_prefix):
             self._others.add_prefix(Detail.NAMES, folder)
-        await self._access.sliced(partial(self._add_each_layer, own))
+            whole.add(folder)
+        layers = await self._access.sliced(partial(self._add_each_layer, whole))
+        deletes = self._request.deletes
+        if len(deletes) > KEYS_MAX or any(each.range_end for each in deletes):
+            whole.add(b"")
+        elif deletes:
+            for layer in sorted(filter(self._is_changed, layers)):
+                # Two deletions must not each count on the other's key to keep the layer.
+                if key := await self._remaining_key(layer):
+                    own.add(Detail.NAMES, key)
+                else:
+                    whole.add(layer)
+        names.add(self._keys, layers, whole)
 
-    def _add_each_layer(self, own: Footprint, budget: Budget) -> Sliced[None]:
+    async def _remaining_key(self, layer: bytes) -> bytes:
+        """Return a key that keeps a layer from being empty, preferably one that never expires."""
+        deleted = {each.key for each in self._request.deletes}
+        request = t.RangeRequest(*range_of(layer), len(deleted) + KEYS_MAX, keys_only=True)
+        records = (await self._access.read(request)).kvs
+        kept = [it for it in records if it.key not in deleted and has_keys([(it.key, b"")])]
+        return min(kept, key=lambda each: bool(each.lease)).key if kept else b""
+
+    def _add_each_layer(self, whole: set[bytes], budget: Budget) -> Sliced[set[bytes]]:
+        """Return the layers, and add those that are read with a schema to ``whole``."""
+        backend = self._access.backend
         layers = named_layers(self._keys)
+        lists = [tuple(layers)]
         for reader in self._readers:
             if budget.spent():
                 yield
             if any(map(self._is_changed, reader.prefixes)):
                 layers.update(reader.prefixes)
+                lists.append(tuple(reader.prefixes))
+        described: set[bytes] = set()
         for layer in sorted(layers):
             if budget.spent():
                 yield
-            footprint = own if self._is_changed(layer) else self._others
-            footprint.add_prefix(detail_of(self._access.backend, layer), layer)
+            footprint = self._changed if self._is_changed(layer) else self._others
+            footprint.add_prefix(detail_of(backend, layer), layer)
+            policies = policies_of(backend, (layer,), None) if backend.machine.policies else ()
+            if any(each.schema for each in policies):
+                described.add(layer)
+        whole.update(*(each for each in lists if not described.isdisjoint(each)))
+        return layers
 
-    async def _recheck(self, own: Footprint, keys: list[bytes]) -> bool:
+    async def _recheck(self, own: Footprint, names: RelatedNames, keys: list[bytes]) -> bool:
         """Check the readers of some changed keys, and those that exist only because of them."""
         readers = await self._access.sliced(partial(_readers_of, self._readers, keys))
         layers = tuple({*each.prefixes for each in readers})
@@ -152,7 +189,7 @@ class Dependencies:
             written = [each.key for each in self._request.puts]
             self._readers = await self._all_readers.under(self._request.common_prefix, written)
             new = [each for each in self._readers if _selection(each) not in known]
-            await self._add_layers(own)
+            await self._add_layers(own, names)
         return await self._holds_for(readers + new)
 
 

@@ -1,7 +1,7 @@
 """A member as the host of the engine, for one request."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -20,7 +20,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.batches import check_count, operations_max
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.document_reads.documents import Documents
-from kvstore.member.rpc.documents.recording import narrow, record
+from kvstore.member.rpc.documents.recording import narrow, narrow_to_names, record
 from kvstore.member.rpc.documents.worker import on_loop
 from kvstore.member.rpc.ownership.guard import Operation, may_be_guarded, writes_routes
 from kvstore.member.rpc.prefix_reads import range_of
@@ -34,6 +34,7 @@ from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.store.auth.authorize import read_coverage, write_coverage
 from kvstore.store.auth.identity import Identity
+from kvstore.store.mvcc.footprint import Detail, Footprint
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import calls
 from kvstore.types.definitions import DEFINITIONS
@@ -101,6 +102,7 @@ class MemberHost:
         self._take_turn = take_turn
         self._has_written = False
         self.arrival_revision: int = parts.access.store.revision
+        self.busy_key = b""
         self.is_quick = False
         self.has_message = bool(caller.message)
         self.is_emergency = caller.emergency
@@ -116,6 +118,9 @@ class MemberHost:
         await on_loop(self._restart)
 
     async def _restart(self) -> None:
+        reads = self._caller.reads
+        if reads and (key := reads.busy_key(self._parts.access.store)) and self.may_read(key):
+            self.busy_key = key
         take_turn, self._take_turn = self._take_turn, None
         if take_turn is not None:
             await take_turn()
@@ -134,6 +139,12 @@ class MemberHost:
         """Let the other keys that were read so far change their values, but not their types."""
         if self._caller.reads is not None:
             narrow(self._caller.reads, keys)
+
+    def depend_on_names(self, prefix: bytes, keys: Collection[bytes]) -> bool:
+        """Let unrelated names under a prefix change, and return whether the others are guarded."""
+        if self._caller.reads is not None:
+            narrow_to_names(self._caller.reads, prefix, keys)
+        return self._caller.reads is not None
 
     def _record(self, request: t.Record) -> None:
         if self._caller.reads is not None:
@@ -287,7 +298,11 @@ class MemberHost:
     ) -> t.RangeResponse:
         """Read the first keys of a layer, whatever the caller's permissions."""
         request = t.RangeRequest(*(part or (layer, prefix_end(layer))), count)
-        self._record(request)
+        if part is None and self._caller.reads is not None:
+            # The check of a deletion guards one key that remains, or else the whole layer.
+            self._caller.reads.add_by_name(Footprint([(Detail.TYPES, *range_of(layer))]))
+        else:
+            self._record(request)
         page = await on_loop(partial(self._parts.access.read, request))
         self.is_quick &= _is_short(page)
         return page

@@ -3,7 +3,7 @@
 The handlers that read more than their request names, such as ``Check``, add that themselves.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from kvstore import types as t
 from kvstore.member.rpc.prefix_reads import range_of
@@ -32,6 +32,15 @@ def narrow(reads: ReadSet, keys: Iterable[bytes]) -> None:
     for key in keys:
         if not key.startswith(VOLATILE):
             reads.footprint.add(Detail.VALUES, key)
+
+
+def narrow_to_names(reads: ReadSet, prefix: bytes, keys: Collection[bytes]) -> None:
+    """Depend only on the names under a prefix that are related to some keys."""
+    low, high = range_of(prefix)
+    inside = [it for it in reads.footprint if low <= it[1] < it[2] <= high]
+    reads.footprint = Footprint(each for each in reads.footprint if each not in inside)
+    reads.add_by_name(Footprint(inside))
+    reads.names.add(keys, [prefix], [])
 
 
 def _reads_of(request: t.Record, revision: int) -> Iterator[_Read]:

@@ -4,6 +4,7 @@ The simulator's profile ``changes`` races every source. These tests fix one inte
 """
 
 import asyncio
+import itertools
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -19,12 +20,14 @@ from kvstore import types as t
 from kvstore.changes.attempts import DOUBTED_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.json.unary import unary_calls
+from kvstore.member.api.rest.ttl import NEW_LEASES_MAX
 from kvstore.member.rpc import read_set
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.gate import PLAIN_ATTEMPTS_MAX
 from kvstore.member.rpc.checks.handlers import CheckHandlers
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.editor import DocumentEditor
+from kvstore.member.rpc.documents.host import MemberHost
 from kvstore.member.rpc.policy.proposer import PolicyProposer
 from kvstore.store.apply.conflicts import ConflictCheck
 from kvstore.store.mvcc.footprint import Detail, Footprint
@@ -206,6 +209,109 @@ async def test_busy_key_starves_neither_a_patch_nor_a_rejection(cluster: Cluster
         assert doubts.call_count == DOUBTED_MAX - 1
 
 
+@pytest.mark.parametrize(
+    "path",
+    ["shop/l/k{}?ttl=2s", "shop/text", "shop/x{}", "shop/{}", "shop-local/l/k{}", "base/{}a"],
+)
+def test_unrelated_names_starve_no_write(path: str) -> None:
+    async def work(cluster: Cluster) -> None:
+        leader = await ready(cluster)
+        client = RestClient((await cluster.followers())[0])
+        await patch(client, "config/shop/", {"xa": 0, "text": "a", "name": "shop"})
+        await define(leader, "shop", "config/base/", "config/shop/", "config/shop-local/")
+        stop = asyncio.Event()
+
+        async def write(host: Host) -> None:
+            while not stop.is_set():
+                number = next(numbers)
+                url = "/v1/kv/config/" + path.format(number)
+                response = await RestClient(host)("PUT", url, b"x" * 2000 + b"%d" % number)
+                assert response.status < 300, response.json
+
+        numbers = itertools.count()
+        writers = [asyncio.create_task(write(host)) for host in cluster.up[:2]]
+        with spy(MemberHost, "_restart") as restart:
+            assert (await client("PATCH", SHOP, b'{"xa": 1, "new": 1}')).status == 200
+            assert (await client("PATCH", SHOP, b'{"new": null}')).status == 200
+            assert (await client("PUT", "/v1/kv/config/shop/port", b"80")).status == 201
+            assert (await client("DELETE", "/v1/kv/config/shop/port")).status < 300
+        stop.set()
+        await asyncio.gather(*writers)
+        assert not restart.called or path == "shop/text"
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize(
+    ("key", "has_schema", "attempts"),
+    [
+        (b"other", False, 1),
+        (b"db/host", False, 1),
+        (b"other", True, 2),
+        (b"DB_PORT_NAME", False, 2),
+        (b"list/1", False, 2),
+    ],
+)
+def test_patch_starts_again_only_for_related_names_or_a_schema(
+    key: bytes, has_schema: bool, attempts: int
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(leader := await ready(cluster))
+        await patch(client, "config/shop/", {"a": 1})
+        await define(leader, "shop", "config/shop/")
+        if has_schema:
+            policy = t.Policy(b"config/shop/", '{"maxProperties": 9}')
+            await leader.call("policy_set", t.PolicySetRequest(policy))
+        with spy(MemberHost, "begin") as begin, once(leader, b"config/shop/" + key, b"1"):
+            await client("PATCH", SHOP, b'{"db": {"port": 1}, "list": [1]}')
+        assert begin.call_count == attempts
+
+    run_scenario(work, 1, size=1)
+
+
+@scenario(1)
+async def test_simultaneous_deletions_of_the_last_keys_mark_the_layer(cluster: Cluster) -> None:
+    leader = await ready(cluster)
+    await patch(RestClient(leader), "config/shop/", {"a": 1, "b": 1, "c": 1})
+    await define(leader, "shop", "config/shop/")
+    await leader.call("delete_range", t.DeleteRangeRequest(b"config/shop/"))
+    await cluster.wait_equal()
+    names = zip(cluster.up, "abc", strict=True)
+    await asyncio.gather(*(RestClient(h)("DELETE", f"/v1/kv/config/shop/{n}") for h, n in names))
+    assert await leader.get(b"config/shop/") == b""
+
+
+@scenario(1, size=1)
+async def test_contended_change_names_the_busy_key(cluster: Cluster) -> None:
+    client, numbers = RestClient(leader := await ready(cluster)), itertools.count()
+    await patch(client, "config/shop/", {"count": -1})
+
+    async def interfere() -> None:
+        await leader.put(b"config/shop/count", b"%d" % next(numbers))
+
+    with before_commit(interfere), mock.patch("kvstore.changes.attempts.ATTEMPTS_MAX", 2):
+        response = await client("PATCH", SHOP, b'{"count": -2}')
+    assert response.json["kind"] == "contended"
+    assert "config/shop/count" in str(response.json)
+
+
+@pytest.mark.parametrize(("delays", "status"), [(1, 201), (NEW_LEASES_MAX, 409)])
+def test_put_that_outlasts_its_ttl_gets_a_new_lease(delays: int, status: int) -> None:
+    async def work(cluster: Cluster) -> None:
+        client, pending = RestClient(leader := await ready(cluster)), [3] * delays
+        await define(leader, "shop", "config/shop/")
+        findings = CheckHandlers._findings
+
+        async def slow(*arguments: Any) -> Any:
+            await asyncio.sleep(pending.pop() if pending else 0)
+            return await findings(*arguments)
+
+        with mock.patch.object(CheckHandlers, "_findings", slow):
+            assert (await client("PUT", "/v1/kv/config/shop/a?ttl=2s", b"1")).status == status
+
+    run_scenario(work, 1, size=1)
+
+
 @scenario(1, size=1)
 async def test_second_undo_refers_to_the_change_that_was_last_when_it_arrived(
     cluster: Cluster,
@@ -221,7 +327,8 @@ async def test_second_undo_refers_to_the_change_that_was_last_when_it_arrived(
 @pytest.mark.parametrize(
     ("key", "value", "status", "rechecked"),
     [
-        (b"own/1/other", b"1", 200, [1]),
+        (b"own/1/other", b"1", 200, []),
+        (b"own/1/pinned", b"1", 200, [1]),
         (b"own/1/pin", b"1", 409, [1, 20]),
         (b"service-definitions/new", b'{"layers": ["own/new/", "shared/"]}', 409, [1, 21]),
         (b"own/hosts/a/pin", b"1", 409, [1, 21]),
