@@ -19,6 +19,7 @@ from typing import Final
 
 from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
+from kvstore.store.mvcc.revision_log import is_named_after_lease
 from kvstore.store.mvcc.store import Store
 from kvstore.types import SYSTEM_PREFIX, KeyValue
 from kvstore.types.prefixes import GATEWAYS, SERVICES
@@ -130,7 +131,5 @@ def _least_detail(store: Store, previous: KeyValue | None, current: KeyValue | N
 
 
 def _is_lock(record: KeyValue | None) -> bool:
-    """Return whether a key is absent, or is named after its lease. A short ID may spell a word."""
-    return record is None or (
-        record.lease >= 1 << 28 and record.key.endswith(b"/%x" % record.lease)
-    )
+    """Return whether a key is absent, or is that of a lock or an election."""
+    return record is None or is_named_after_lease(record.key, record.lease)

@@ -10,7 +10,7 @@ from kvstore.errors import ErrorKind
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import PolicyChanges
 from kvstore.store.mvcc.policy_timeline import PolicyTimeline
-from kvstore.store.mvcc.revision_log import version_bytes
+from kvstore.store.mvcc.revision_log import prefix_quota_bytes
 from kvstore.types import (
     SYSTEM_PREFIX,
     KeyValue,
@@ -258,7 +258,7 @@ class PolicyTable:
         matched = False
         for record in records:
             if bisect_right(bounds, record.key) & 1 and self._find(record.key) is not None:
-                self.add_bytes(record.key, version_bytes(record))
+                self.add_bytes(record.key, prefix_quota_bytes(record))
                 matched = True
         return matched
 
@@ -269,7 +269,7 @@ class PolicyTable:
     def release(self, record: KeyValue) -> None:
         """Stop counting a version that was swept."""
         if self._find(record.key) is not None:
-            self.add_bytes(record.key, -version_bytes(record))
+            self.add_bytes(record.key, -prefix_quota_bytes(record))
 
     def add_bytes(self, key: bytes, count: int) -> None:
         """Add to the size of every policy prefix that contains a key."""

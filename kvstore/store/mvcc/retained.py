@@ -18,7 +18,12 @@ from sortedcontainers import SortedList
 
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.policies import PolicyTable, keeps_history
-from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES, Attribution, version_bytes
+from kvstore.store.mvcc.revision_log import (
+    VERSION_OVERHEAD_BYTES,
+    Attribution,
+    prefix_quota_bytes,
+    version_bytes,
+)
 from kvstore.types import KeyValue, Policy
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -51,8 +56,13 @@ class PastVersion(msgspec.Struct, gc=False):
 
     @property
     def size_bytes(self) -> int:
-        """The size that retaining it counts against the quotas of its prefixes."""
+        """The size that retaining it counts against the store's quota."""
         return 0 if self.in_log else version_bytes(self.record)
+
+    @property
+    def prefix_bytes(self) -> int:
+        """The size that retaining it counts against the quotas of its prefixes."""
+        return 0 if self.in_log else prefix_quota_bytes(self.record)
 
     @property
     def memory_bytes(self) -> int:
@@ -323,7 +333,7 @@ class RetainedHistory:
         if size := version.size_bytes:
             share = 0 if version.attribution is None else version.attribution.share_bytes
             self.used_bytes += sign * (size + share)
-            self._policies.add_bytes(version.record.key, sign * size)
+            self._policies.add_bytes(version.record.key, sign * version.prefix_bytes)
 
 
 def _from(

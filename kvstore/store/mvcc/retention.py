@@ -12,7 +12,7 @@ from kvstore.store.mvcc.key_index import KeyIndex, count_between
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.policies import PolicyTable, keeps_history
 from kvstore.store.mvcc.retained import PastVersion, RetainedHistory
-from kvstore.store.mvcc.revision_log import RevisionLog, version_bytes
+from kvstore.store.mvcc.revision_log import RevisionLog, prefix_quota_bytes
 from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy
 from kvstore.types.prefixes import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
@@ -51,11 +51,13 @@ class Retention:
         """Return the size of all versions under a prefix, including retained ones."""
         size = 0
         for records in self._versions_under([prefix], 0, None):
-            size += sum([version_bytes(r) for r in records if not r.key.startswith(SYSTEM_PREFIX)])
+            size += sum(
+                [prefix_quota_bytes(r) for r in records if not r.key.startswith(SYSTEM_PREFIX)]
+            )
             if budget.spent():
                 yield
         for versions in self._retained.under(prefix):
-            size += sum([version.size_bytes for version in versions])
+            size += sum([version.prefix_bytes for version in versions])
             if budget.spent():
                 yield
         return size

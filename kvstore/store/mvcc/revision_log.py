@@ -40,13 +40,32 @@ in the log, history and index.
 EXPIRY: Final = "\0"
 """The user of a revision that a lease expiry wrote. No recorded name contains this character."""
 
+LOCK_KEY_BYTES_MAX: Final = 1024
+"""A lock with a longer key counts against the quotas of its prefixes."""
+
 SHARED_MAX: Final = 16_384
 """The number of distinct attributions without a message that are shared between revisions."""
 
 
 def version_bytes(record: KeyValue) -> int:
-    """Return the size of a version for quotas. A tombstone is free: deleting never adds usage."""
+    """Return the size of a version for the store's quota. A tombstone is free."""
     return len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES if record.version else 0
+
+
+def is_named_after_lease(key: bytes, lease: int) -> bool:
+    """Return whether a key is that of a lock or an election. A short ID may spell a word."""
+    return lease >= 1 << 28 and key.endswith(b"/%x" % lease)
+
+
+def is_free_lock(key: bytes, value: bytes, lease: int) -> bool:
+    """Return whether a put takes a lock, and stores no data in its value or its name."""
+    return not value and len(key) <= LOCK_KEY_BYTES_MAX and is_named_after_lease(key, lease)
+
+
+def prefix_quota_bytes(record: KeyValue) -> int:
+    """Return the size of a version for the quotas of prefixes, which no lock uses up."""
+    is_free = record.lease and is_free_lock(record.key, record.value, record.lease)
+    return 0 if is_free else version_bytes(record)
 
 
 class Attribution(FrozenRecord, frozen=True):

@@ -47,7 +47,7 @@ def _check_space(policies: PolicyTable, policy: t.Policy) -> None:
     account = schema_account(policy.prefix)
     for each in _quotas_of_root(policies, account) if growth > 0 else ():
         if policies.size_of(each.prefix) + growth > each.quota_bytes:
-            raise quota_exceeded(policies, each, account, growth)
+            raise quota_exceeded(policies, each, account, growth, in_team=True)
     before = policies.match(policy.prefix) or t.Policy()
     history = policy.keep_versions, policy.keep_seconds
     adds_history = keeps_history(policy) and history != (before.keep_versions, before.keep_seconds)

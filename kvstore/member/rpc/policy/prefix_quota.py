@@ -19,11 +19,18 @@ class PrefixQuotaError(KvError):
         self.cost_bytes = cost_bytes
 
 
-def quota_exceeded(policies: PolicyTable, full: Policy, key: bytes, cost: int) -> KvError:
-    """Build the error for a write of ``cost`` bytes to a key, with the advice that fits."""
+def quota_exceeded(
+    policies: PolicyTable, full: Policy, key: bytes, cost: int, *, in_team: bool = False
+) -> KvError:
+    """Build the error for a write of ``cost`` bytes to a key, with the advice that fits.
+
+    A team cannot compact, and can change only the policies that its admins have set.
+    """
     advice = (
         f"raise the quota with 'kvstore policy update {prefix_argument(full.prefix)} --quota SIZE'"
     )
+    if in_team and not full.delegated:
+        advice = f"ask root to {advice}"
     keeping = [
         policy
         for policy in policies.overlapping(full.prefix or b"\0", prefix_end(full.prefix))
@@ -32,6 +39,8 @@ def quota_exceeded(policies: PolicyTable, full: Policy, key: bytes, cost: int) -
     ]
     if cost > full.quota_bytes:
         advice = f"write less at a time, or {advice}"
+    elif in_team:
+        advice += ", or delete unneeded keys, which count until their history is discarded"
     elif not keeping:
         advice = f"delete keys and compact, or {advice}"
     elif len(keeping) == 1 and key.startswith(keeping[0].prefix):

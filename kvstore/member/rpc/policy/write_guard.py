@@ -26,6 +26,7 @@ from kvstore.store.apply.policies import changed_since, is_affected
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.store.mvcc.hints import hint_bytes
+from kvstore.store.mvcc.revision_log import is_free_lock
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import request_cost
 from kvstore.store.mvcc.value_types import current_hint
@@ -119,8 +120,9 @@ class WriteGuard:
         store = self._applier.machine.store
         try:
             operations, queued = _operations(store, write.body, write.caller)
-            values = values_to_validate(store, operations, write.caller)
-            if queued and self._applier.machine.auth.team_of_user(write.identity.user):
+            in_team = bool(self._applier.machine.auth.team_of_user(write.identity.user))
+            values = values_to_validate(store, operations, write.caller, in_team=in_team)
+            if queued and in_team:
                 _check_queue_space(store, queued)
         except KvError as error:
             self._reject(write, error)
@@ -230,16 +232,14 @@ def _operations(
 
 
 def _check_queue_space(store: Store, puts: list[t.PutRequest]) -> None:
-    """Count a team's locks and elections against its quotas.
-
-    A lock has no value, and passes up to twice a quota, so that a full one stops no running job.
-    """
+    """Count a team's elections against its quotas. A full one stops no job that needs a lock."""
     policies, cost = store.policies, 0
     for put in puts:
+        if is_free_lock(put.key, put.value, put.lease) and not put.ignore_value:
+            continue
         cost += request_cost(put)
-        full = policies.over_quota(put.key, cost)
-        if full and (put.value or policies.size_of(full.prefix) + cost > 2 * full.quota_bytes):
-            raise quota_exceeded(policies, full, put.key, cost)
+        if full := policies.over_quota(put.key, cost):
+            raise quota_exceeded(policies, full, put.key, cost, in_team=True)
 
 
 def _joins_queue(store: Store, put: t.PutRequest, caller: CallContext) -> bool:
@@ -275,7 +275,7 @@ def _releases_lock(store: Store, delete: t.DeleteRangeRequest) -> bool:
 
 
 def values_to_validate(
-    store: Store, operations: Iterable[_Operation], caller: CallContext
+    store: Store, operations: Iterable[_Operation], caller: CallContext, *, in_team: bool
 ) -> list[Value]:
     """Check messages and quotas, and return the values that need a schema or format check.
 
@@ -300,7 +300,7 @@ def values_to_validate(
         cost += request_cost(operation) + (hint_bytes(hints[key]) if key in hints else 0)
         full = policies.over_quota(key, cost)
         if full is not None and not _may_revoke(store, operation):
-            raise quota_exceeded(policies, full, key, cost)
+            raise quota_exceeded(policies, full, key, cost, in_team=in_team)
         if checks_values(policy) and not operation.ignore_value:
             hint = hints.get(key, current_hint(store, key))
             values.append(Value(policy, key, operation.value, hint, stored_file(store, key)))

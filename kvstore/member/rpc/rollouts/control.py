@@ -155,7 +155,7 @@ class RolloutControl:
         check_new_rollout(backend.machine, identity.user, rollout)
         await self._kv.ownership.check(transactions.writes(plain), caller, identity)
         warnings = await self._check_policies(
-            rollout.changes, plain, caller, dry_run=request.dry_run
+            rollout.changes, plain, caller, identity, dry_run=request.dry_run
         )
         if rollout.by_leader:
             await self._check_for_leader(rollout)
@@ -442,7 +442,7 @@ class RolloutControl:
         caller = replace(caller, message=rollout.message, commit=rollout.commit, reads=reads)
         caller = await self._with_hints(caller, changes, plain)
         # Policies and other keys may have changed since the start.
-        await self._check_policies(changes, plain, caller)
+        await self._check_policies(changes, plain, caller, identity)
         await self._check_ownership(plain, caller, identity)
         if rollout.guarded_kinds:
             batch = t.BatchRequest(success=plain.success, hints=transactions.hints_of(changes))
@@ -652,6 +652,7 @@ class RolloutControl:
         changes: list[t.RolloutChange],
         txn: t.TxnRequest,
         caller: CallContext,
+        identity: Identity,
         *,
         dry_run: bool = False,
     ) -> list[str]:
@@ -663,9 +664,12 @@ class RolloutControl:
             whole=True,
             hints=transactions.hints_of(changes),
         )
+        in_team = bool(self._access.backend.machine.auth.team_of_user(identity.user))
         try:
             # This checks messages and quotas.
-            values_to_validate(self._access.store, [*request.puts, *request.deletes], caller)
+            values_to_validate(
+                self._access.store, [*request.puts, *request.deletes], caller, in_team=in_team
+            )
         except PrefixQuotaError as error:
             if not dry_run:
                 self._access.backend.prefix_quotas.record_rejection(error.policy, error.cost_bytes)

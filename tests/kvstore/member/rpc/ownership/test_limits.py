@@ -156,7 +156,30 @@ async def test_election_values_count_toward_the_quota(cluster: Cluster) -> None:
     await host.call("campaign", t.CampaignRequest(b"config/shop.a/e", lease, b"x" * 1000), outsider)
     await host.call("lock", t.LockRequest(b"config/shop.a/lock", lease), shop)
     with pytest.raises(KvError, match="prefix quota exceeded"):
-        await host.call("lock", t.LockRequest(b"config/shop.a/".ljust(1000, b"x"), lease), shop)
+        await host.call("lock", t.LockRequest(b"config/shop.a/".ljust(1024, b"x"), lease), shop)
+
+
+@scenario(1, size=1)
+async def test_locks_use_up_no_quota(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    quota = t.Policy(b"config/shop.", quota_bytes=1000, keep_versions=5)
+    await host.call("policy_set", t.PolicySetRequest(quota), root)
+    lease = await grant(host, shop)
+    for _ in range(30):
+        lock = await host.call("lock", t.LockRequest(b"config/shop.a/lock", lease), shop)
+        await host.call("unlock", t.UnlockRequest(lock.key), shop)
+    await host.call(
+        "policy_set", t.PolicySetRequest(t.Policy(b"config/shop.a/", secret=True)), root
+    )
+    sizes = host.machine.policies.size_of
+    assert (sizes(b"config/shop."), sizes(b"config/shop.a/")) == (0, 0)
+    await host.call("compact", t.CompactionRequest(host.machine.store.revision, True), root)
+    assert (sizes(b"config/shop."), sizes(b"config/shop.a/")) == (0, 0)
+    await host.put(b"config/shop.a/a", b"x" * 500, caller=shop)
+    with pytest.raises(KvError, match="ask root to raise the quota") as raised:
+        await host.put(b"config/shop.a/b", b"x" * 500, caller=shop)
+    assert "compact" not in raised.value.message
 
 
 @scenario(1, size=1)
