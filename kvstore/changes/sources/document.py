@@ -269,8 +269,9 @@ def _guards(
         guarded = [change for change in guarded if change.key in keys]
         if all(change.value is None for change in result.changes):
             # Two patches must not each count on the other's key to keep the layer in existence.
+            others = listing.items.keys() - keys
             remaining = [
                 t.Compare(t.CompareResult.GREATER, t.CompareTarget.VERSION, key, version=0)
-                for key in sorted(listing.items.keys() - keys)[:1]
+                for key in sorted(others, key=lambda key: (bool(listing.items[key].lease), key))[:1]
             ]
     return [none_created(prefix, listing), *remaining, *(each.condition() for each in guarded)]

@@ -151,8 +151,9 @@ class Dependencies:
         """Return a key that keeps a layer from being empty, preferably one that never expires."""
         deleted = {each.key for each in self._request.deletes}
         request = t.RangeRequest(*range_of(layer), len(deleted) + KEYS_MAX, keys_only=True)
-        records = (await self._access.read(request)).kvs
-        kept = [it for it in records if it.key not in deleted and has_keys([(it.key, b"")])]
+        keys = (each.key for each in (await self._access.read(request)).kvs)
+        remaining = (key for key in keys if key not in deleted and has_keys([(key, b"")]))
+        kept = list(filter(None, map(self._access.store.get, remaining)))
         return min(kept, key=lambda each: bool(each.lease)).key if kept else b""
 
     def _add_each_layer(self, whole: set[bytes], budget: Budget) -> Sliced[set[bytes]]:
