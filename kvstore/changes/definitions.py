@@ -1,12 +1,13 @@
 """Turns the options of ``service add`` into one change: the definition, and its layers' marks."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.checks.empty_layers import MARKERS_MAX
+from kvstore.changes.errors import contended
 from kvstore.changes.layout import BASE_LAYER, own_layers
 from kvstore.changes.permissions import forbidden_keys
 from kvstore.changes.send import Send
@@ -24,6 +25,9 @@ from kvstore.types.definitions import (
 )
 from kvstore.types.prefixes import prefix_end
 from kvstore.util.quoting import command, some_of
+
+ATTEMPTS_MAX: Final = 16
+"""How often to plan again after a concurrent change to the definition or to a mark."""
 
 _REPLACE: Final = "--replace ('replace' in the API)"
 
@@ -102,11 +106,23 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     return DefinitionPlan(definition, record is None, marked, warnings, batch)
 
 
-def check_stored(name: str, response: t.ChangeResponse) -> None:
-    """Raise an error if another write came between a plan and its change."""
-    if response.result is not None and not response.result.succeeded:
-        message = f"service {name} was changed concurrently, so nothing was written; try again"
-        raise ErrorKind.CONTENDED.detailed(message)
+async def store_definition(
+    send: Send,
+    name: str,
+    options: DefinitionOptions,
+    write: Callable[[t.BatchRequest], Awaitable[t.ChangeResponse]],
+) -> tuple[DefinitionPlan, t.ChangeResponse]:
+    """Plan and write a definition, and plan again if another write comes in between.
+
+    Raises:
+        KvError: See ``plan_definition``. The write was rejected, or the conflicts did not end.
+    """
+    for _ in range(ATTEMPTS_MAX):
+        plan = await plan_definition(send, name, options)
+        response = await write(plan.batch)
+        if response.result is None or response.result.succeeded:
+            return plan, response
+    raise contended(checked_key(name))
 
 
 def _stored(name: str, value: bytes) -> Definition:

@@ -6,7 +6,7 @@ from typing import Any
 import click
 import msgspec
 
-from kvstore.changes.definitions import DefinitionOptions, check_stored, plan_definition
+from kvstore.changes.definitions import DefinitionOptions, store_definition
 from kvstore.cli.common.changing import batch_change, make_change
 from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.dry_run import dry_run_option
@@ -20,7 +20,7 @@ from kvstore.client.lowlevel import run
 from kvstore.client.settings.definitions import fetch_definition
 from kvstore.documents.variable_names import SEPARATORS
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.types import SKIPPED_FORBIDDEN
+from kvstore.types import SKIPPED_FORBIDDEN, BatchRequest, ChangeResponse
 from kvstore.types.definitions import DEFINITIONS, FORMATS, HOST, Definition, read_definition
 from kvstore.types.prefixes import prefix_end
 lazy from kvstore.tools.common.readable import readable_ranges
@@ -90,10 +90,14 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
     --replace removes a layer or a format.
     """
     del options["message"]
-    plan = run(plan_definition(client.transport.invoke, name, DefinitionOptions(**options)))
+
+    async def write(batch: BatchRequest) -> ChangeResponse:
+        change = batch_change(batch, force=force, dry_run=dry_run)
+        return make_change(client.transport, change) if batch.success else ChangeResponse()
+
+    send = client.transport.invoke
+    plan, _ = run(store_definition(send, name, DefinitionOptions(**options), write))
     if plan.batch.success:
-        change = batch_change(plan.batch, force=force, dry_run=dry_run)
-        check_stored(name, make_change(client.transport, change))
         verb = "define" if plan.is_new else "update"
         write_lines(f"would {verb} service {name}" if dry_run else f"{verb}d service {name}")
     else:

@@ -5,7 +5,7 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 
 from kvstore import types as t
-from kvstore.changes.definitions import DefinitionOptions, check_stored, plan_definition
+from kvstore.changes.definitions import DefinitionOptions, store_definition
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.preconditions import reject_conditions
@@ -14,6 +14,7 @@ from kvstore.member.api.rest.request import RestRequest, decode_key
 from kvstore.member.api.rest.route import ATTRIBUTION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import json_response
 from kvstore.member.rpc.context import CallContext
+from kvstore.types import calls
 from kvstore.types.rows import Rest, Rpc
 
 
@@ -79,14 +80,15 @@ class RestDefinitions(Handlers):
             response: ResponseT = await response_to(method, request, caller)
             return response
 
+        async def write(batch: t.BatchRequest) -> t.ChangeResponse:
+            change = t.ChangeRequest(batch=batch, dry_run=query.dry_run, force=query.force)
+            return await send(calls.CHANGE, change)
+
         reject_conditions(request, "a definition")
         name = decode_key(request.path).decode(errors="replace")
         body = decode_body(request.body or b"{}", DefinitionFields)
         options = DefinitionOptions(**msgspec.structs.asdict(body), replaces=query.replace)
-        plan = await plan_definition(send, name, options)
-        change = t.ChangeRequest(batch=plan.batch, dry_run=query.dry_run, force=query.force)
-        result: t.ChangeResponse = await response_to(self._service.change, change, caller)
-        check_stored(name, result)
+        plan, result = await store_definition(send, name, options, write)
         return json_response(
             ServiceDefinition(
                 result.revision,

@@ -312,6 +312,17 @@ def test_put_that_outlasts_its_ttl_gets_a_new_lease(delays: int, status: int) ->
     run_scenario(work, 1, size=1)
 
 
+@scenario(1)
+async def test_simultaneous_definitions_of_one_service_all_succeed(cluster: Cluster) -> None:
+    leader = await ready(cluster)
+    bodies = [b"", b"", b"", b'{"formats": ["yaml"]}', b'{"formats": ["env"]}']
+    path = "/v1/service-definitions/shop"
+    puts = (RestClient(cluster[n % 3])("PUT", path, body) for n, body in enumerate(bodies))
+    assert {each.status for each in await asyncio.gather(*puts)} == {200}
+    stored = json.loads(await leader.get(b"service-definitions/shop") or b"")
+    assert {"yaml", "env"} <= set(stored["formats"])
+
+
 @scenario(1, size=1)
 async def test_second_undo_refers_to_the_change_that_was_last_when_it_arrived(
     cluster: Cluster,
