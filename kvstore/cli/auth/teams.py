@@ -9,6 +9,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, counted, write_table
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client, prefix_end
+from kvstore.tools.errors import ToolError
 from kvstore.tools.teams import (
     QUOTA_BYTES,
     Group,
@@ -121,7 +122,8 @@ def add(
     if lead == "" or (password_stdin and lead is None):
         raise click.UsageError("give the lead's user name with --lead")
     groups = [group] if group else []
-    check_team(client, name, groups)
+    if not check_team(client, name, groups) and upgrade:
+        raise ToolError(f"team {name} not found; check its name, or omit --upgrade to create it")
     warn_if_unenforced(client)
     if lead and lead not in client.user_list().users:
         client.user_add(lead, new_password(lead, from_stdin=password_stdin))

@@ -11,7 +11,7 @@ from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.authorization import STALE
-from kvstore.member.rpc.ownership.limits import lease_rejection
+from kvstore.member.rpc.ownership.limits import check_revocation, lease_rejection
 from kvstore.member.rpc.policy.rollout_rules import check_rollout_rules
 from kvstore.store.auth.authorize import ANONYMOUS, Identity
 from kvstore.store.commands import Kind, WriteMetadata
@@ -76,9 +76,19 @@ class LeaseHandlers:
     ) -> None:
         """Revoke a lease and delete its keys. Policies do not apply, as when it expires."""
         metadata = WriteMetadata(0, caller.message, caller.commit)
+        lease = t.LeaseId(request.ID)
 
         def admitted(identity: Identity) -> None:
+            machine = self._backend.machine
+            if machine.lessor.exists(lease) or not machine.auth.team_of_user(identity.user):
+                revoke(identity)
+            else:
+                # This member may not have applied the grant, which assigns the lease to a team.
+                self._backend.read(caller, reply, partial(revoke, identity))
+
+        def revoke(identity: Identity) -> None:
             try:
+                check_revocation(self._backend.machine, identity.user, lease)
                 check_rollout_rules(self._backend.machine, request, caller, identity)
             except KvError as error:
                 reply(error)

@@ -149,6 +149,10 @@ class Lessor:
         self._teams[lease_id] = sys.intern(team)
         self._team_counts[team] += 1
 
+    def team_of(self, lease_id: LeaseId) -> str:
+        """Return the team that a lease counts for, or an empty string."""
+        return self._teams.get(lease_id, "")
+
     def count_of(self, team: str) -> int:
         """Return the number of a team's leases."""
         return self._team_counts[team]

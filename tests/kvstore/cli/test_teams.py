@@ -135,6 +135,7 @@ def test_upgrade_gives_an_earlier_team_its_limits_and_grants(site: Site) -> None
     for prefix in ("gateway/routes/", "gateway/consumers/", "service-definitions/"):
         site.run("root", f"policy delete {prefix}shop. --force")
     earlier = state()
+    assert "team shpo not found" in site.rejection("root", "team add shpo --upgrade")
     assert "add them with --upgrade" in site.run("root", "team add shop").out
     assert state() == earlier
     assert "Limits: instances=7\n" in site.run("root", "team add shop --limit instances=7").out

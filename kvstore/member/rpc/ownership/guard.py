@@ -210,6 +210,7 @@ class OwnershipGuard:
             keys = _part(operation, DEFINITIONS)
         elif operation.key.startswith(DEFINITIONS) and (new := written_definition(operation)):
             check_readable(operation.key, new, access)
+            self._check_name(operation.key, access.write)
             keys = operation.key, b""
         else:
             return
@@ -217,6 +218,17 @@ class OwnershipGuard:
         stored = await self._values(reads, *keys) if keys else {}
         for key, value in stored.items() if machine.policies.requires_rollouts else ():
             check_unprotected(key, value, new, machine.policies, access)
+
+    def _check_name(self, key: bytes, write: Coverage) -> None:
+        """Reject the first definition of a service that could not register."""
+        if self._access.store.get(key) is not None or _covers_prefix(write, ROUTES):
+            return
+        service = key.removeprefix(DEFINITIONS).decode(errors="replace")
+        problem = Writer(write.covers, self._backend.machine.auth.teams()).new_service_problem(
+            service
+        )
+        if problem and not self._has_registered(service):
+            raise ErrorKind.INVALID_DEFINITION.detailed(f"{escape_bytes(key)}: {problem}")
 
     def _has_registered(self, service: str) -> bool:
         """Return whether a service has instances, or has had one since the last compaction."""

@@ -13,6 +13,7 @@ from kvstore.store.apply.state_machine import DEFAULT_QUOTA_BYTES
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import LEASE_BYTES
+from kvstore.types import LeaseId
 from kvstore.types.prefixes import SERVICES
 from kvstore.types.teams import OWNED_FOLDERS, TeamLimits, limits_key, read_limits
 from kvstore.util.quoting import command, escape_text
@@ -53,7 +54,23 @@ def lease_rejection(machine: StateMachine, user: str, quota_bytes: int | None) -
     if not percent or machine.lessor.count_of(team) < limit:
         return None
     problem = f"{limit:,} leases, which take {percent}% of the store's size"
-    return _exceeded(team, "lease_percent", problem, "revoke some")
+    return _exceeded(
+        team,
+        "lease_percent",
+        problem,
+        "revoke some, or stop the program that grants them and let them expire",
+    )
+
+
+def check_revocation(machine: StateMachine, user: str, lease: LeaseId) -> None:
+    """Keep a team's user from revoking another team's lease that no key protects yet."""
+    auth, owner = machine.auth, machine.lessor.team_of(lease)
+    team = auth.team_of_user(user) if owner and auth.enabled else ""
+    is_foreign = team and owner not in (team, *auth.access(user).teams)
+    if is_foreign and not machine.lessor.attached(lease):
+        error = ErrorKind.PERMISSION_DENIED.error()
+        error.hint = "the lease belongs to another team; ask that team or root to revoke it"
+        raise error
 
 
 def check_new_report(machine: StateMachine, name: str) -> None:

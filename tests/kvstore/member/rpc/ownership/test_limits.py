@@ -8,8 +8,9 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import prefix_end
-from kvstore.types.teams import TeamLimits, limits_key
+from kvstore.types.teams import TeamLimits, admin_permission, limits_key
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, log_in
 from tests.kvstore.member.rpc.ownership.support import add_teams, new_token
 from tests.kvstore.member.rpc.rollouts.support import planned, report, start, update
@@ -70,6 +71,35 @@ async def test_tokens_of_a_team_share_its_leases(cluster: Cluster) -> None:
     await host.call("lease_revoke", t.LeaseRevokeRequest(leases[0]), reader)
     await grant(host, shop)
     assert not host.machine.alarms
+
+
+@scenario(1)
+async def test_team_cannot_revoke_a_lease_of_another(cluster: Cluster) -> None:
+    host = await cluster.wait_leader()
+    root, shop, blog = await add_teams(host)
+    outsider = await add_outsider(host, root)
+    await cluster.wait_equal()
+    follower = (await cluster.followers())[0]
+    follower.disk_seconds = (0.05, 0.05)
+    for allowed in (shop, root, outsider):
+        revoke = t.LeaseRevokeRequest(await grant(host, shop))
+        for member in (follower, host):
+            with pytest.raises(KvError, match="permission denied"):
+                await member.call("lease_revoke", revoke, blog)
+        await host.call("lease_revoke", revoke, allowed)
+
+
+@scenario(1, size=1)
+async def test_team_cannot_define_a_service_that_cannot_register(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, _ = await add_teams(host)
+    grant_own = t.AuthRoleGrantPermissionRequest("shop", admin_permission(DEFINITIONS + b"shop."))
+    await host.call("role_grant_permission", grant_own, root)
+    key, value = DEFINITIONS + b"shop.a.internal", b'{"layers": ["config/shop.a/"]}'
+    with pytest.raises(KvError, match=r"does not end in \.internal"):
+        await host.put(key, value, caller=shop)
+    await host.put(key, value, caller=root)
+    await host.put(key, value, caller=shop)
 
 
 def test_leases_have_no_team_until_the_upgrade_is_finalized() -> None:
