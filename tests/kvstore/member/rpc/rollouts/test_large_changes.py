@@ -19,10 +19,10 @@ def test_other_work_runs_between_the_checks(monkeypatch: pytest.MonkeyPatch, exc
     def record(name: str) -> None:
         check = getattr(control, name)
 
-        def recorded(*arguments: object) -> object:
+        def recorded(*arguments: object, **options: object) -> object:
             events.append("check")
             asyncio.get_running_loop().call_soon(events.append, "other")
-            return check(*arguments)
+            return check(*arguments, **options)
 
         monkeypatch.setattr(control, name, recorded)
 
