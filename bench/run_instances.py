@@ -103,7 +103,7 @@ async def supervise(
     transport: HostTransport, service: str, ttl: int, starting: asyncio.Semaphore
 ) -> None:
     """Act as the supervisor of a program that starts instantly, and accepts every change."""
-    turns = Turns(service)
+    turns = Turns(service, service=f"{service}/{transport.host}")
     feed = BaseConfigFeed(
         transport,
         ["config/base/", f"config/{service}/"],
