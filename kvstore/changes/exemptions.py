@@ -8,7 +8,7 @@ from kvstore.types import ChangeRequest, NoticeKind
 
 
 class Exemption(enum.Enum):
-    """What a finding that would reject the change does instead."""
+    """The effect of a finding that would otherwise reject the change."""
 
     IGNORE = enum.auto()
     WARN = enum.auto()

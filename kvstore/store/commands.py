@@ -57,7 +57,7 @@ Hints = tuple[tuple[bytes, str], ...]
 
 
 class ConflictRanges(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What the checks of a write have read (``kvstore/store/apply/conflicts.py``).
+    """The keys that a write's checks have read (``kvstore/store/apply/conflicts.py``).
 
     Attributes:
         revision: The write is rejected with STALE_CHECK if a later revision changed the ranges.
@@ -80,7 +80,7 @@ class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
         message: The user's reason for the write.
         commit: The Git commit that the write comes from.
         hints: They apply only to the keys that the write puts.
-        conflicts: What its checks have read, if it was checked.
+        conflicts: The keys that its checks have read, if it was checked.
     """
 
     policy_revision: int = 0

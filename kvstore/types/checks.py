@@ -38,7 +38,7 @@ class CheckResponse(Record):
     """The findings about some writes.
 
     Attributes:
-        findings: One without a text only adds its key to the earlier ones of its kind.
+        findings: One without text only adds its key to the earlier ones of its kind.
         hints: The types that the puts should record for their keys, which the findings assume.
         retyped: The types that the same revision must record for other keys, which inherit them
             from a deleted value.

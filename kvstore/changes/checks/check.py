@@ -1,4 +1,4 @@
-"""What a check is, and what it is given."""
+"""The types of a check, and of the change that it examines."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
@@ -81,7 +81,7 @@ class Change:
         return bool(self.writes.puts or self.writes.deletes)
 
 
-class Refusal(t.Notice, kw_only=True):
+class ErrorFinding(t.Notice, kw_only=True):
     """A finding that has its own error, such as the one that the store would return."""
 
     error: KvError

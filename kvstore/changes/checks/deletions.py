@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import KvError
 from kvstore.types.batch import nested_operations
@@ -22,7 +22,7 @@ async def _too_wide(change: Change) -> AsyncIterator[t.Notice]:
             if not request.force:
                 await check_neighbors(change.host.send, delete, force=force)
         except KvError as error:
-            yield Refusal.of(t.NoticeKind.NEIGHBOR, error)
+            yield ErrorFinding.of(t.NoticeKind.NEIGHBOR, error)
             return
 
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.errors import KvError
 from kvstore.types.definitions import DEFINITIONS, written_definition
 
@@ -17,7 +17,7 @@ async def _invalid(change: Change) -> AsyncIterator[t.Notice]:
             if put.key.startswith(DEFINITIONS):
                 written_definition(put)
     except KvError as error:
-        yield Refusal.of(KIND, error)
+        yield ErrorFinding.of(KIND, error)
 
 
 CHECK: Final = Check(_invalid, prefixes=(DEFINITIONS,))

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.errors import KvError
 
 
@@ -14,11 +14,11 @@ async def _missing(change: Change) -> AsyncIterator[t.Notice]:
     try:
         plan.policies.check_direct(() if host.is_emergency else keys)
     except KvError as error:
-        yield Refusal.of(t.NoticeKind.ROLLOUT_REQUIRED, error)
+        yield ErrorFinding.of(t.NoticeKind.ROLLOUT_REQUIRED, error)
     try:
         plan.policies.check_message(() if host.has_message else keys, "")
     except KvError as error:
-        yield Refusal.of(t.NoticeKind.MESSAGE_REQUIRED, error)
+        yield ErrorFinding.of(t.NoticeKind.MESSAGE_REQUIRED, error)
 
 
 CHECK: Final = Check(_missing, lambda change: change.has_plan() and not change.is_rollout)

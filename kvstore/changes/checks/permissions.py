@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.errors import some_keys
 from kvstore.errors import ErrorKind
 
@@ -27,7 +27,7 @@ async def _forbidden(change: Change) -> AsyncIterator[t.Notice]:
                 f"this change needs write permission on {some_keys(sorted(forbidden))}; root can "
                 "allow it with 'kvstore role grant-permission'"
             )
-        yield Refusal.of(t.NoticeKind.FORBIDDEN, error)
+        yield ErrorFinding.of(t.NoticeKind.FORBIDDEN, error)
 
 
 CHECK: Final = Check(_forbidden, precedes_store)

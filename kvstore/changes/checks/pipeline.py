@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.checks.rule import Level, Override, Rule, Unfinished
 from kvstore.changes.checks.table import ROLLOUT_KINDS, RULES
 from kvstore.changes.consequences import KeyChanges
@@ -68,7 +68,7 @@ def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeRespo
     """Add the findings to a response as notices, or raise the one that rejects the change.
 
     Raises:
-        KvError: The rejection. ``response.rejection`` then says what overrides it.
+        KvError: The rejection. ``response.rejection`` then specifies its override.
     """
     rejecting = _rejecting(findings, change)
     if not rejecting:
@@ -93,7 +93,7 @@ def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeRespo
 def _applies(check: Check, rule: Rule, change: Change) -> bool:
     if check.prefixes and not any(map(change.writes.touches, check.prefixes)):
         return False
-    # A check need not run for a refusal that would be neither raised nor shown.
+    # A check need not run for an error that would be neither raised nor shown.
     is_moot = rule.wording is None and (
         change.exemptions.get(rule.kind) is Exemption.IGNORE or _is_overridden(rule, change)
     )
@@ -151,11 +151,11 @@ def _is_overridden(rule: Rule, change: Change) -> bool:
 
 
 def _notices(findings: Sequence[t.Notice], change: Change) -> list[t.Notice]:
-    """Return the findings as the caller sees them. One without a text only names a key."""
+    """Return the findings as the caller sees them. One without text only names a key."""
     notices = []
     for each in findings:
         rule = _BY_KIND.get(each.kind)
-        if isinstance(each, Refusal):
+        if isinstance(each, ErrorFinding):
             if change.exemptions.get(each.kind) is Exemption.WARN:
                 notices.append(t.Notice.warning(each.kind, each.text))
         elif each.text:
@@ -166,10 +166,10 @@ def _notices(findings: Sequence[t.Notice], change: Change) -> list[t.Notice]:
 
 def _error(rule: Rule, findings: Sequence[t.Notice], change: Change, prefix: bytes) -> KvError:
     first = findings[0]
-    if isinstance(first, Refusal):
+    if isinstance(first, ErrorFinding):
         return copy_of(first.error)
-    assert rule.error is not None, "only a refusal has its own error"
-    assert rule.wording is not None, "only a refusal has its own text"
+    assert rule.error is not None, "only an ErrorFinding has its own error"
+    assert rule.wording is not None, "only an ErrorFinding has its own text"
     advise = how_to_unmask if rule.override is Override.UNMASK else how_to_force
     others = len(findings) - 1
     detail = rule.wording.template.format(

@@ -1,10 +1,10 @@
-"""What a change does to the rollouts in progress, and whether it can be one."""
+"""The effect of a change on the rollouts in progress, and whether it can be one."""
 
 from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.errors import ChangeConflictError
 from kvstore.changes.rollouts import describe, write_warnings
 from kvstore.errors import ErrorKind
@@ -21,14 +21,14 @@ async def _in_progress(change: Change) -> AsyncIterator[t.Notice]:
     if rollout := draft.plan.outliving_rollout(any_key=change.request.no_rollouts or draft.is_past):
         problem = f"nothing was written: {describe(rollout)}"
         error = ChangeConflictError(problem, ErrorKind.ROLLOUT_IN_PROGRESS)
-        yield Refusal.of(t.NoticeKind.ROLLOUT_IN_PROGRESS, error)
+        yield ErrorFinding.of(t.NoticeKind.ROLLOUT_IN_PROGRESS, error)
 
 
 async def _leases(change: Change) -> AsyncIterator[t.Notice]:
     if change.planned.leases:
         problem = "a rollout cannot restore leases; omit --rollout"
         error = ChangeConflictError(problem, ErrorKind.LEASE_IN_ROLLOUT)
-        yield Refusal.of(t.NoticeKind.LEASE_IN_ROLLOUT, error)
+        yield ErrorFinding.of(t.NoticeKind.LEASE_IN_ROLLOUT, error)
 
 
 AFFECTED: Final = Check(

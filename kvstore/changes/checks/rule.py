@@ -8,7 +8,7 @@ from kvstore.errors import ErrorKind
 
 
 class Level(enum.Enum):
-    """What a finding does to its change."""
+    """The effect of a finding on its change."""
 
     ADVISES = enum.auto()
     REJECTS = enum.auto()
@@ -25,7 +25,7 @@ class Override(enum.Enum):
 
 
 class Unfinished(enum.Enum):
-    """What happens if a check cannot finish."""
+    """The outcome of a check that cannot finish."""
 
     WARN = enum.auto()
     OBJECT = enum.auto()
@@ -59,7 +59,7 @@ class Rule(NamedTuple):
         kind: One of ``NoticeKind``.
         check: The check that yields it.
         error: The kind of the rejection, unless it varies.
-        wording: The text of the rejection. A ``Refusal`` has its own, and is never a notice.
+        wording: The text of the rejection. An ``ErrorFinding`` has its own, and is never a notice.
         is_correctable: Whether another edit of the same text can get past the rejection.
     """
 

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.checks.permissions import precedes_store
 from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
@@ -37,7 +37,7 @@ async def _violations(change: Change) -> AsyncIterator[t.Notice]:
             for text in await _validate_plan(change.host, change.draft):
                 yield t.Notice.warning(t.NoticeKind.REQUIRED_KEY, escape_text(text))
     except ViolationError as error:
-        yield Refusal.of(t.NoticeKind.VIOLATION, error)
+        yield ErrorFinding.of(t.NoticeKind.VIOLATION, error)
 
 
 async def _validate_puts(change: Change) -> None:

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.errors import conflict, how_to_force
 from kvstore.errors import ErrorKind
 from kvstore.util.prefixes import common_prefix
@@ -18,9 +18,9 @@ async def _too_large(change: Change) -> AsyncIterator[t.Notice]:
     if error is None:
         change.transactions = [draft.plan.changes]
     elif draft.too_large is not None:
-        yield Refusal.of(t.NoticeKind.TOO_LARGE, draft.too_large(error))
+        yield ErrorFinding.of(t.NoticeKind.TOO_LARGE, draft.too_large(error))
     elif draft.guards is not None or not host.may_split:
-        yield Refusal.of(t.NoticeKind.TOO_LARGE, error)
+        yield ErrorFinding.of(t.NoticeKind.TOO_LARGE, error)
     else:
         change.transactions = await writer.split(host, draft.plan.changes)
 
@@ -40,7 +40,7 @@ async def _partial(change: Change) -> AsyncIterator[t.Notice]:
                 f"Nothing was written; make the change in parts{limit} that are each valid,"
                 f"{advice} or {how_to_force(change.request)}",
             )
-            yield Refusal.of(t.NoticeKind.PARTIAL_UPDATE, error)
+            yield ErrorFinding.of(t.NoticeKind.PARTIAL_UPDATE, error)
             return
 
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import ErrorKind
 from kvstore.util.quoting import command
@@ -12,12 +12,12 @@ from kvstore.util.quoting import command
 
 async def _objection(change: Change) -> AsyncIterator[t.Notice]:
     if error := change.planned.objection:
-        yield Refusal.of(t.NoticeKind.SOURCE, error)
+        yield ErrorFinding.of(t.NoticeKind.SOURCE, error)
 
 
 async def _doubt(change: Change) -> AsyncIterator[t.Notice]:
     if error := change.planned.doubt:
-        yield Refusal.of(t.NoticeKind.DOUBTFUL_SOURCE, error)
+        yield ErrorFinding.of(t.NoticeKind.DOUBTFUL_SOURCE, error)
 
 
 async def _emptying(change: Change) -> AsyncIterator[t.Notice]:
@@ -30,7 +30,7 @@ async def _emptying(change: Change) -> AsyncIterator[t.Notice]:
             "that is still read with 'kvstore edit --prefix'"
         )
         error = ChangeConflictError(problem, ErrorKind.DELETES_ALL)
-        yield Refusal.of(t.NoticeKind.DELETES_ALL, error)
+        yield ErrorFinding.of(t.NoticeKind.DELETES_ALL, error)
 
 
 OBJECTION: Final = Check(_objection, Change.has_plan)

@@ -29,7 +29,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         emergency: Whether the caller asks to bypass the rollout rules, as root or an admin.
         hints: The checked hints of a batch or a rollout's commit. No protocol sets them.
         is_checked: Whether a write of a typed key goes through the engine, as Python asks.
-        reads: What the checks of a write have read. No protocol sets it.
+        reads: The keys that the checks of a write have read. No protocol sets it.
     """
 
     token: str | None = None

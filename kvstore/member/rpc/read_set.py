@@ -1,4 +1,4 @@
-"""What the checks of one write have read, so that it commits only if that is unchanged.
+"""The keys that a write's checks have read, so that it commits only if they are unchanged.
 
 A call's ``CallContext.reads`` collects it, and ``Backend.propose`` attaches it to the command as
 conflict ranges (``kvstore/store/apply/conflicts.py``).

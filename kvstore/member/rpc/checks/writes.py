@@ -1,4 +1,4 @@
-"""What a member's check is, and what it is given."""
+"""The types of a member's check, and of the writes that it examines."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import NamedTuple

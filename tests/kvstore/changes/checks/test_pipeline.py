@@ -7,7 +7,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.changes.checks import pipeline, size
-from kvstore.changes.checks.check import Change, Check, Refusal
+from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.checks.rule import Level, Unfinished
 from kvstore.changes.checks.table import RULES, is_correctable
 from kvstore.changes.consequences import KeyChanges
@@ -22,7 +22,7 @@ BROKEN = t.Notice.warning(Kind.BROKEN_READER, "shop breaks")
 EXPOSED = t.Notice.warning(Kind.UNMASKS_SECRET, "pin is shown")
 INVALID = t.Notice.warning(Kind.INVALID_DOCUMENT, "bad route")
 ADVICE = t.Notice.warning(Kind.LOCK, "this releases a lock")
-DENIED = Refusal.of(Kind.FORBIDDEN, ErrorKind.PERMISSION_DENIED.error())
+DENIED = ErrorFinding.of(Kind.FORBIDDEN, ErrorKind.PERMISSION_DENIED.error())
 
 
 def change_of(exemptions=frozendict(), **fields) -> Change:

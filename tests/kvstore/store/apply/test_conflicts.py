@@ -155,7 +155,7 @@ def run(rig: PolicyRig, keys: list[bytes], metadata: WriteMetadata) -> list[bool
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.lists(st.sampled_from([b"a/x", b"b", b"c"])))))
-def test_runs_agree_with_a_member_that_checks_each_put_afresh(
+def test_runs_agree_with_a_member_that_checks_each_put_separately(
     runs: list[tuple[int, list[bytes]]],
 ) -> None:
     quick, slow = layer(), layer()
