@@ -174,3 +174,4 @@ nav:
           - docs/internals/decisions/0027-certificates-last-as-long-as-their-ca.md
           - docs/internals/decisions/0028-routine-reports-yield-to-deliveries.md
           - docs/internals/decisions/0029-a-team-is-a-name-prefix.md
+          - docs/internals/decisions/0030-changes-carry-conflict-ranges.md

@@ -184,7 +184,7 @@ def test_value_is_required_to_campaign_and_rejected_with_listen(fake, run):
 
 
 LEAVE_CHILD = """
-import os, signal, subprocess, sys, time
+import os, signal, subprocess, sys
 child = subprocess.Popen(["sleep", "100"], start_new_session={is_daemon})
 print(child.pid, flush=True)
 {ending}
@@ -195,8 +195,8 @@ print(child.pid, flush=True)
 @pytest.mark.parametrize(
     ("ending", "code"),
     [
-        ("os.kill(os.getppid(), signal.SIGHUP); time.sleep(100)", 129),
-        ("os.kill(os.getppid(), signal.SIGUSR1); time.sleep(100)", 128 + signal.SIGUSR1),
+        ("os.kill(os.getppid(), signal.SIGHUP); child.wait()", 129),
+        ("os.kill(os.getppid(), signal.SIGUSR1); child.wait()", 128 + signal.SIGUSR1),
         ("os.kill(os.getpid(), signal.SIGKILL)", 137),
         ("", 0),
     ],
