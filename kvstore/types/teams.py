@@ -28,6 +28,7 @@ class TeamLimits(msgspec.Struct, frozen=True):
         instances: Its registered instances.
         instance_bytes: The size of one instance's name and value.
         lease_percent: The share of the store's size that its leases may take.
+        locks: The live lock keys under one prefix that has a quota.
         reports: The processes that report with its tokens.
         rollouts: Its rollouts in progress.
         rollout_prefixes: The prefixes that keep the results of its rollouts.
@@ -36,6 +37,7 @@ class TeamLimits(msgspec.Struct, frozen=True):
     instances: int = 0
     instance_bytes: int = 0
     lease_percent: int = 0
+    locks: int = 0
     reports: int = 0
     rollouts: int = 0
     rollout_prefixes: int = 0
@@ -45,6 +47,7 @@ DEFAULT_LIMITS: Final = TeamLimits(
     instances=20_000,
     instance_bytes=16 * 1024,
     lease_percent=5,
+    locks=20_000,
     reports=50_000,
     rollouts=64,
     rollout_prefixes=2000,

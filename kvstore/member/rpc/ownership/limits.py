@@ -1,8 +1,9 @@
-"""A team's limits on what no quota covers: its registrations, leases, reports and rollouts.
+"""A team's limits on what no quota covers: its registrations, leases, locks, reports and rollouts.
 
 A member checks them before it proposes a write, so concurrent writes can exceed one slightly.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 
 from kvstore import types as t
@@ -10,13 +11,14 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.records.rollouts import RESULTS, ROLLOUTS, reports_of
 from kvstore.store.apply import StateMachine
 from kvstore.store.apply.state_machine import DEFAULT_QUOTA_BYTES
-from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES, is_free_lock
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import LEASE_BYTES
 from kvstore.types import LeaseId
 from kvstore.types.prefixes import SERVICES
 from kvstore.types.teams import OWNED_FOLDERS, TeamLimits, limits_key, read_limits
-from kvstore.util.quoting import command, escape_text
+from kvstore.util.quoting import command, escape_bytes, escape_text
 
 
 def instance_rejection(
@@ -60,6 +62,26 @@ def lease_rejection(machine: StateMachine, user: str, quota_bytes: int | None) -
         problem,
         "revoke some, or stop the program that grants them and let them expire",
     )
+
+
+def check_new_locks(store: Store, team: str, puts: Sequence[t.PutRequest]) -> None:
+    """Reject a team's new lock keys if a prefix with a quota has too many, since they are free.
+
+    Every other key adds at least ``VERSION_OVERHEAD_BYTES`` to the prefix's size. The keys that its
+    size cannot account for are therefore locks, which gives a lower bound without a scan.
+    """
+    policies, added = store.policies, Counter[bytes]()
+    for put in puts:
+        if is_free_lock(put.key, put.value, put.lease) and store.get(put.key) is None:
+            added.update(
+                it.prefix for it in policies.with_enclosing(put.key, b"") if it.quota_bytes
+            )
+    for prefix, count in added.items():
+        limit = _limits(store, team).locks
+        others_max = policies.versions_size_of(prefix) // VERSION_OVERHEAD_BYTES
+        if 0 < limit < store.count_keys(*prefix_area(prefix)) - others_max + count:
+            problem = f"{limit:,} locks under {escape_bytes(prefix) or 'all prefixes'}"
+            raise _exceeded(team, "locks", problem, "release some, or revoke their leases")
 
 
 def check_revocation(machine: StateMachine, user: str, lease: LeaseId) -> None:

@@ -18,6 +18,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import ADMISSIONS_MAX, Backend, PendingProposal
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.scheduler import Call
+from kvstore.member.rpc.ownership.limits import check_new_locks
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError, quota_exceeded
 from kvstore.member.rpc.policy.rollout_rules import check_rollout_rules
 from kvstore.member.rpc.waiter import Tasks
@@ -120,10 +121,12 @@ class WriteGuard:
         store = self._applier.machine.store
         try:
             operations, queued = _operations(store, write.body, write.caller)
-            in_team = bool(self._applier.machine.auth.team_of_user(write.identity.user))
-            values = values_to_validate(store, operations, write.caller, in_team=in_team)
-            if queued and in_team:
+            team = self._applier.machine.auth.team_of_user(write.identity.user)
+            values = values_to_validate(store, operations, write.caller, in_team=bool(team))
+            if team:
                 _check_queue_space(store, queued)
+                puts = [each for each in operations if isinstance(each, t.PutRequest)]
+                check_new_locks(store, team, [*queued, *puts])
         except KvError as error:
             self._reject(write, error)
             return

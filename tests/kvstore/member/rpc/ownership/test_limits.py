@@ -213,6 +213,35 @@ async def test_locks_use_up_no_quota(cluster: Cluster) -> None:
 
 
 @scenario(1, size=1)
+async def test_live_locks_are_limited_whatever_their_leases(cluster: Cluster) -> None:
+    host = cluster[0]
+    root, shop, blog = await add_teams(host)
+    await set_limits(host, root, locks=2)
+    for prefix in (b"config/shop.", b"config/blog."):
+        await host.call("policy_set", t.PolicySetRequest(t.Policy(prefix, quota_bytes=9000)), root)
+    await host.put(b"config/shop.a/setting", b"1", caller=shop)
+
+    async def lock(name: bytes, caller: CallContext, lease: int = 0) -> bytes:
+        request = t.LockRequest(b"config/" + name, lease or await grant(host, caller))
+        return (await host.call("lock", request, caller)).key
+
+    lease = await grant(host, shop)
+    first = await lock(b"shop.a/1", shop, lease)
+    second = await lock(b"shop.a/2", shop)
+    with pytest.raises(KvError, match=r"team shop may have 2 locks.*--limit locks=") as raised:
+        await lock(b"shop.a/3", shop)
+    assert ErrorKind.TEAM_LIMIT_EXCEEDED.matches(raised.value)
+    with pytest.raises(KvError, match="--limit locks="):
+        await host.call("put", t.PutRequest(b"config/shop.a/3/%x" % lease, lease=lease), shop)
+    assert await lock(b"shop.a/1", shop, lease) == first
+    await host.call("unlock", t.UnlockRequest(second), shop)
+    await lock(b"shop.a/3", shop)
+    await lock(b"blog.a/1", blog)
+    await lock(b"shop.a/4", await add_outsider(host, root))
+    await host.put(b"config/shop.a/other", b"1", caller=shop)
+
+
+@scenario(1, size=1)
 async def test_shared_layer_shows_no_instances_of_another_team(cluster: Cluster) -> None:
     host, base = cluster[0], b"config/base/"
     root, shop, blog = await add_teams(host)
