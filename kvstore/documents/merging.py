@@ -145,6 +145,10 @@ class Merge:
             settings.append(setting)
         return _side_by_side(settings, self._tick) if has_parent_values else settings
 
+    def leaves(self) -> list[Setting]:
+        """Return the settings that no layer overrides, before any two spellings are compared."""
+        return self._below(())
+
     def _below(self, parent: Path) -> list[Setting]:
         """Return the settings below a name, in the document's order."""
         settings = []

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kvstore.documents.building import DocumentShape, assemble
+from kvstore.documents.building import DocumentShape, assemble, parse_layers
 from kvstore.documents.explanation import Explanation, explain
 from kvstore.documents.layers import Layer
 from kvstore.documents.output import encode_document
+from kvstore.documents.repeated_names import keys_with_repeated_names
 from kvstore.documents.schema_shape import Shape
 from kvstore.schemas.layer_cache import CachedStacks, LayerCache
 from kvstore.schemas.time_limit import TimeLimit
@@ -114,6 +115,25 @@ def explain_document(
     return explain(
         layers, shape, format_name, limit.tick, shared, compares_formats=compares_formats
     )
+
+
+def find_repeated_names(
+    layers: Sequence[Layer],
+    policies: Sequence[Policy],
+    format_name: str,
+    validator_of: Callable[[Policy], PolicyValidator],
+    limit: TimeLimit,
+    cache: LayerCache | None = None,
+) -> list[tuple[bytes, ...]]:
+    """Like ``explain_document``, but return the keys of each name that has two spellings."""
+    mounts = [*_mounts(each.prefix, policies, validator_of, limit) for each in layers]
+    shape, shared = _shape(mounts, validator_of), _shared(cache, mounts, limit)
+    try:
+        parsed = parse_layers(layers, shape, limit.tick, shared)
+        return keys_with_repeated_names(layers, parsed, format_name, limit.tick)
+    except ValueError:
+        # The document fails before any values are compared.
+        return []
 
 
 def document_shape(

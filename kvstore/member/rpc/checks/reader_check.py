@@ -9,7 +9,7 @@ Every reader is checked, but few documents are built:
 """
 
 import hashlib
-from collections.abc import Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -18,7 +18,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.layers import KIND_DESCRIPTIONS
-from kvstore.documents.properties import PROPERTY_OF, loose_name
+from kvstore.documents.properties import PROPERTY_OF
 from kvstore.member.rpc.checks.changed_layers import OMITTED, Layers
 from kvstore.member.rpc.checks.overrides import Misfit
 from kvstore.member.rpc.checks.retyping import keep_types
@@ -119,12 +119,12 @@ class _ReaderCheck:
                 skipped[shared] += len(group)
                 continue
             verdict, source = await self._verdict(shared), shared
-            if verdict.problem:
+            if await self._may_confirm_guess(shared):
+                verdict = Verdict(HIDDEN, emptied=verdict.emptied)
+            elif verdict.problem:
                 verdict, source = await self._verdict(whole), whole
             mistyped |= verdict.mistyped
             retyped |= verdict.retyped
-            if await self._may_confirm_guess(shared):
-                verdict = verdict._replace(problem=HIDDEN, was_served=True)
             if group[0].is_layout:
                 continue
             cause = await self._cause(verdict, source) if verdict.problem else ""
@@ -154,13 +154,19 @@ class _ReaderCheck:
         if selection.format == LAYOUT and len(set(selection.layers) - {OMITTED}) < 2:
             return Verdict()
         if selection not in self._known:
-            name, version = (selection, self._inputs), await self._changed.version(selection.layers)
-            if (verdict := self._cache.get(name, version)) is None:
-                async with self._turns.turn(selection.layers):
-                    verdict = await self._verdicts.of(*selection)
-                self._cache.put(name, version, verdict, len(repr((selection, verdict))))
-            self._known[selection] = verdict
+            self._known[selection] = await self._cached(selection, self._verdicts.of)
         return self._known[selection]
+
+    async def _cached(
+        self, selection: _Selection, find: Callable[[Layers, str], Awaitable[Verdict]]
+    ) -> Verdict:
+        name = selection, find.__name__, self._inputs
+        version = await self._changed.version(selection.layers)
+        if (verdict := self._cache.get(name, version)) is None:
+            async with self._turns.turn(selection.layers):
+                verdict = await find(*selection)
+            self._cache.put(name, version, verdict, len(repr((selection, verdict))))
+        return verdict
 
     async def _cause(self, verdict: Verdict, built: _Selection) -> str:
         """Return a document's problem, if the layers that the caller may read have it alone."""
@@ -204,24 +210,18 @@ class _ReaderCheck:
         return at_risk
 
     async def _may_confirm_guess(self, selection: _Selection) -> bool:
-        """Return whether a written key is a second spelling of one that the caller may not read.
+        """Return whether a written name is a second spelling of one that the caller may not read.
 
         Some formats accept two spellings only while their values are equal, so assume they differ.
         """
         if selection.format != DOTNET and selection.format not in PROPERTY_OF:
             return False
-        changed, may_read = self._changed, self._writes.may_read
-        written = filter(changed.is_written, selection.layers)
-        if self._visibility.may_read(written):
+        puts, may_read = self._changed.puts, self._writes.may_read
+        if not puts or self._visibility.may_read(it for it in selection.layers if it != OMITTED):
             return False
-        names = set(map(loose_name, changed.puts))
-        return any(
-            loose_name(key := layer.prefix + item.key) in names
-            and not (key in changed.puts or may_read(key))
-            for layer in (await changed.after(selection.layers)).layers
-            if changed.is_written(layer.prefix)
-            for item in layer.items
-        )
+        verdict = await self._cached(selection, self._verdicts.of_spellings)
+        others = (key for keys in verdict.repeated for key in keys if key not in puts)
+        return bool(verdict.problem) or not all(map(may_read, others))
 
     def _subject(self, group: _Group) -> str:
         first = group[0]

@@ -47,6 +47,7 @@ class Verdict(NamedTuple):
         lost: The written values that have no effect.
         mistyped: The written keys that no longer fit the type that they inherit.
         retyped: The hints that keep the overrides' types.
+        repeated: The keys of each name with two spellings. Only ``of_spellings`` finds them.
     """
 
     problem: str = ""
@@ -56,6 +57,7 @@ class Verdict(NamedTuple):
     lost: Sequence[LostValue] = ()
     mistyped: Mapping[bytes, Misfit] = frozendict()
     retyped: Mapping[bytes, str] = frozendict()
+    repeated: Sequence[tuple[bytes, ...]] = ()
 
 
 class Verdicts:
@@ -102,6 +104,20 @@ class Verdicts:
             known = set(await self._merge_warnings(before, format_name))
             verdict = verdict._replace(surprises=[it for it in surprises if it not in known])
         return verdict._replace(lost=await self._lost(before, after, format_name))
+
+    async def of_spellings(self, layers: Layers, format_name: str) -> Verdict:
+        """Find the written names that have two spellings. A ``problem`` means they are unknown."""
+        changed = self._changed
+        try:
+            after = await changed.after(layers)
+            repeated = await self._documents.repeated_names(after.layers, format_name, self._client)
+        except DocumentConflictError as error:
+            return Verdict(error.message)
+        except KvError as error:
+            if not ErrorKind.RESPONSE_TOO_LARGE.matches(error):
+                raise
+            return Verdict()
+        return Verdict(repeated=[it for it in repeated if not changed.puts.keys().isdisjoint(it)])
 
     async def _mistyped(self, before: Values, after: Values) -> dict[bytes, Misfit]:
         misfits = await self._overrides.find_mistyped(after.layers) if self._checks_types else {}

@@ -25,6 +25,7 @@ from kvstore.schemas.document import (
     InvalidDocument,
     build_document,
     explain_document,
+    find_repeated_names,
 )
 from kvstore.schemas.layer_cache import ResultKind
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
@@ -132,6 +133,21 @@ class Documents:
                 limit,
                 self._parsed,
                 compares_formats=compares_formats,
+            )
+
+        return await self.compute(work, format_name, client)
+
+    async def repeated_names(
+        self, layers: Sequence[t.ConfigLayer], format_name: str, client: str
+    ) -> list[tuple[bytes, ...]]:
+        """Return the keys of each name with two spellings. Raises ``KvError`` if that is slow."""
+        policies = policies_of(self._backend, tuple(each.prefix for each in layers), None)
+
+        def work(limit: TimeLimit) -> list[tuple[bytes, ...]]:
+            validator_of = partial(self._checker.validator, limit=limit)
+            decoded = [self._decoded(each, limit) for each in layers]
+            return find_repeated_names(
+                decoded, policies, format_name, validator_of, limit, self._parsed
             )
 
         return await self.compute(work, format_name, client)

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from kvstore.member.node.peer_notes import PULL_SECONDS
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.readers import registry
 from kvstore.member.rpc.readers.forgotten import FORGOTTEN_MAX, Forgetting, ForgottenReaders
+from kvstore.schemas.time_limit import TimeLimitExceeded
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import LAYERS, define, patch, read, ready
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
@@ -350,3 +352,60 @@ async def test_writer_without_read_permission_is_checked_and_tests_no_guess(
     await host.call("put", t.PutRequest(b"prod/debug", b"false"), root)
     rejected = await ci("DELETE", "/v1/kv/base/debug")
     assert "(hidden) is true or false only because" in rejected.json["error"]
+
+
+@pytest.mark.parametrize(
+    ("format_name", "stored", "key", "guess"),
+    [
+        ("properties", {"two/": "db: {pin: s1}"}, "two/db.pin", "%s"),
+        ("properties", {"two/db.json": '{"pin": "s1"}'}, "two/db.json.pin", "%s"),
+        ("properties", {"two/db/pin": "s1"}, "two/", "db.pin: %s"),
+        ("properties", {"two/a/b.json": '{"pin": "s1"}'}, "two/a.b.json", '{"pin": "%s"}'),
+        ("properties", {"two/": "pins: [s1]"}, "two/pins[0]", "%s"),
+        ("properties", {"one/": "pins: [s1]", "two/pins[5]": "x"}, "two/pins[0]", "%s"),
+        ("env", {"one/db": "on", "two/": "db: {pin: s1}"}, "two/db.pin", "%s"),
+        ("dotnet", {"two/": "db: {pin: s1}"}, "two/DB:Pin", "%s"),
+        ("dotnet", {"two/": "pins: [s1]"}, "two/pins:0", "%s"),
+        ("dotnet", {"one/": "pins: [s1, b]", "two/pins[1]": "c"}, "two/pins:0", "%s"),
+    ],
+)
+def test_writer_tests_no_guess_of_a_value_in_a_file_or_object(
+    format_name: str, stored: dict[str, str], key: str, guess: str
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        host = await ready(cluster)
+        for name, value in ({"one/a": "1"} | stored).items():
+            await host.put(name.encode(), value.encode())
+        await define(host, "shop", "one/", "two/", formats=(format_name,))
+        await add_user(host, "ci", (t.PermissionType.WRITE, b"two/", b"two0"))
+        root = await enable(host)
+        caller = await log_in(host, "ci")
+
+        async def findings(key: str, value: str, caller: CallContext) -> list[t.Notice]:
+            request = t.CheckRequest([t.PutRequest(key.encode(), value.encode())])
+            return list((await host.call("check", request, caller)).findings)
+
+        right, wrong = [await findings(key, guess % each, caller) for each in ("s1", "s2")]
+        assert right == wrong
+        assert t.NoticeKind.BROKEN_READER in [each.kind for each in right]
+        assert await findings(key, guess % "s1", root) != await findings(key, guess % "s2", root)
+        assert await findings("two/other", "s1", caller) == []
+
+    run_scenario(work, 1, size=1)
+
+
+@scenario(1, size=1)
+async def test_writer_overrides_a_value_of_an_unreadable_file(cluster: Cluster) -> None:
+    host = await ready(cluster)
+    await host.put(b"two/", b"db: {pin: s1}")
+    await define(host, "shop", "base/", "two/", formats=("properties", "env", "dotnet"))
+    await add_user(host, "ci", (t.PermissionType.WRITE, b"two/", b"two0"))
+    await enable(host)
+    request = t.CheckRequest([t.PutRequest(b"two/db/pin", b"s2")])
+    assert texts(await host.call("check", request, await log_in(host, "ci"))) == []
+    # Names that cannot be compared in time count as repeated.
+    with mock.patch("kvstore.schemas.document.keys_with_repeated_names") as search:
+        search.side_effect = TimeLimitExceeded
+        request = t.CheckRequest([t.PutRequest(b"two/db.pin", b"s1")])
+        response = await host.call("check", request, await log_in(host, "ci"))
+    assert t.NoticeKind.BROKEN_READER in [each.kind for each in response.findings]
