@@ -285,7 +285,8 @@ def test_item_of_a_real_cluster_stops_the_upgrade_until_it_is_accepted(tmp_path:
         assert result.returncode == 1
         assert "bare-section:base/+prod/" in result.stdout
         assert "--set 'upgrade.accept={ID,ID}'" in result.stderr
-        result = check("upgrade.accept={bare-section:base/+prod/}")
+        assert check("upgrade.accept={bare-section:base/+prod/}").returncode == 1
+        result = check("upgrade.accept={bare-section:base/+prod/,undefined-service}")
         assert result.returncode == 0, result.stdout + result.stderr
 
 

@@ -690,7 +690,8 @@ class TestTakeover:
         assert "- bare-section:base/+own/" in output
         assert "-e kvstore_upgrade_accept=ID,ID" in output
         operator.play(
-            "-e kvstore_upgrade_accept=kind-of-an-earlier-upgrade,bare-section:base/+own/"
+            "-e kvstore_upgrade_accept=kind-of-an-earlier-upgrade,bare-section:base/+own/,"
+            "undefined-service"
         )
         # The item must not stop the upgrade after the rollback.
         operator.kvstore("del --prefix own/ --force")

@@ -360,7 +360,7 @@ def test_default_token_keeps_its_copy_through_rotations_and_an_empty_cluster(
         assert "the previous token stays in use" in caplog.text
 
 
-def test_warning_gives_the_command_that_empties_a_required_layer(
+def test_deleted_layer_is_marked_or_the_warning_gives_the_command(
     api: ConsulApi, db: Client, shared_cluster: Cluster
 ):
     path = "config?prefix=last/base/&prefix=last/my%20prod/&format=json"
@@ -370,12 +370,18 @@ def test_warning_gives_the_command_that_empties_a_required_layer(
     db.policy_set(Policy(b"last/my prod/", schema=json.dumps(schema)))
     fresh(api, path)
     option = f"--endpoints={shared_cluster.urls[0]}"
-    warning = kvstore(option, "del", "--prefix", "last/my prod/").stderr.decode()
+    kvstore(option, "service", "add", "last", "--prefix=last/base/", "--prefix=last/my prod/")
+    notice = kvstore(option, "del", "--prefix", "last/my prod/").stderr.decode()
+    assert "marks it as empty" in notice
+    assert fresh(api, path).json() == {"host": "shared"}
+
+    # Deleting the first layer retires a service, so the warning gives the command that marks it.
+    warning = kvstore(option, "del", "--prefix", "last/base/").stderr.decode()
     assert "agents keep serving their old copy" in warning
-    assert json.loads(stale_body(api.get(path))) == {"host": "own"}
+    assert json.loads(stale_body(api.get(path))) == {"host": "shared"}
     result = kvstore(option, *shlex.split(warning.rpartition(": kvstore ")[2]))
     assert (result.returncode, result.stderr) == (0, b"")
-    assert fresh(api, path).json() == {"host": "shared"}
+    assert fresh(api, path).json() == {}
 
 
 def test_setting_turns_copies_off_and_deletes_them(

@@ -44,7 +44,7 @@ func main() {
 	file := strings.NewReader("layers: 1")
 	must(client.PutConfigWithBodyWithResponse(ctx, &api.PutConfigParams{Prefix: &prefix, Format: &from}, "application/octet-stream", file))
 	must(client.PatchConfigWithResponse(ctx, &api.PatchConfigParams{Prefix: &prefix}, map[string]any{"on": true}))
-	document := *must(client.GetConfigWithResponse(ctx, &api.GetConfigParams{Prefix: []string{prefix}, Format: &to})).JSON200
+	document := *must(client.GetConfigWithResponse(ctx, &api.GetConfigParams{Prefix: &[]string{prefix}, Format: &to})).JSON200
 	if document["layers"] != 1.0 || document["on"] != true {
 		panic(fmt.Sprint(document))
 	}

@@ -109,7 +109,7 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.needs_details = False
         self.sending = unaccounted
         self.lanes = ()
-        self.handlers = SimpleNamespace(waiters=SimpleNamespace(entry_timeouts={}))
+        self.handlers = SimpleNamespace(waiters=SimpleNamespace(entry_timeouts={}), backend=None)
         self.user_of = lambda _: ""
         self.revision = 1
         self.items = {}
