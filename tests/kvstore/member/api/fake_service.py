@@ -109,7 +109,8 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.needs_details = False
         self.sending = unaccounted
         self.lanes = ()
-        self.handlers = SimpleNamespace(waiters=SimpleNamespace(entry_timeouts={}), backend=None)
+        backend = SimpleNamespace(config=SimpleNamespace(max_txn_ops=128))
+        self.handlers = SimpleNamespace(waiters=SimpleNamespace(entry_timeouts={}), backend=backend)
         self.user_of = lambda _: ""
         self.revision = 1
         self.items = {}
