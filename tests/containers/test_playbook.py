@@ -682,6 +682,7 @@ class TestTakeover:
         machines = operator.machines
         release = install_by_hand(engine, operator, PREVIOUS_RELEASE, tmp_path)
         authority = operator.type("cat prod/ca.pem")
+        policies = operator.query("policy list").get("policies")
         operator.type("echo 'db: {host: a}' >base.yaml", r"printf 'db:\nport: 80\n' >own.yaml")
         for layer in ("base", "own"):
             operator.kvstore(f"apply --yes --prefix={layer}/ {layer}.yaml")
@@ -698,7 +699,7 @@ class TestTakeover:
         assert {operator.running_release(name) for name in MEMBERS} == {release}
         assert operator.kvstore("get kept").split() == ["kept", "value"]
         assert operator.type("cat prod/ca.pem") == authority
-        assert "policies" not in operator.query("policy list")
+        assert operator.query("policy list").get("policies") == policies
         machines.run("grep -x KVSTORE_.*_STATE=existing /etc/default/kvstore", on="n2")
         machines.run("ls /var/lib/kvstore-backup/*.backup", on="n1")
         assert_no_temporary_files(operator)
