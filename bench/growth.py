@@ -109,7 +109,7 @@ def section(
         release=KVSTORE_VERSION,
         date=datetime.datetime.now(datetime.UTC).date().isoformat(),
         machine=machine(),
-        peers=[each for each in dict.fromkeys(versions) if not each.startswith("kvstore ")],
+        peers=[each for each in dict.fromkeys(versions) if each != f"kvstore {KVSTORE_VERSION}"],
         tables=tables,
         goals=goals,
     )

@@ -10,12 +10,12 @@ from typing import Final
 
 import trustme
 
-from bench import go
+from bench import go, releases
 from bench.figures import BenchError
 from bench.http_api import HttpApi
 from kvstore.cli.serve.cluster_nodes import HOST, LocalNode, ask, check_ports, plan
 from kvstore.cli.serve.processes import NodeProcess, port_is_free, stop_all
-from kvstore.version import KVSTORE_VERSION
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 
 READY_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 2.0
@@ -181,6 +181,21 @@ def ours(
     version = f"kvstore {KVSTORE_VERSION}"
     return System(
         "kvstore", version, program, first_port, nodes=nodes, extra=extra, ca_file=ca_file
+    )
+
+
+def previous(
+    first_port: int = 14479, *, nodes: int = 3, extra: Sequence[str] = (), ca_file: str = ""
+) -> System:
+    """Return a cluster of kvstore's previous release, which is named after its version.
+
+    Raises:
+        BenchError: The release could not be installed.
+    """
+    program = [releases.previous(), "serve"]
+    version = f"kvstore {PREVIOUS_VERSION}"
+    return System(
+        PREVIOUS_VERSION, version, program, first_port, nodes=nodes, extra=extra, ca_file=ca_file
     )
 
 

@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 
 from kvstore.version import KVSTORE_VERSION
+from release import previous
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Member
 from tests.e2e.recorder import PROGRESS_WRITES, Recorder
 
-PREVIOUS_RELEASE = "cc8df42d7"
+PREVIOUS_RELEASE = previous.COMMIT
 """The commit of the only release that may run beside the current code."""
 PREVIOUS_FORMAT = 9
 ROOT = Path(__file__).resolve().parents[2]
