@@ -12,7 +12,13 @@ from release.build import (
     build_client,
     build_product,
 )
-from release.check import check_contents, check_disjoint, check_installed, check_metadata
+from release.check import (
+    check_contents,
+    check_disjoint,
+    check_installed,
+    check_metadata,
+    check_portable,
+)
 
 
 def main() -> None:
@@ -28,6 +34,7 @@ def main() -> None:
         # The wheel was built from the sdist, so this checks both.
         check_contents(product, PACKAGES)
         check_contents(client, CLIENT_FILES, CLIENT_DIRECTORY)
+        check_portable(product)
         check_metadata(product)
         check_metadata(client)
         check_disjoint(product, client)

@@ -68,7 +68,7 @@ def source_files(names: Iterable[str]) -> list[Path]:
     return sorted(
         path.relative_to(ROOT)
         for path in paths
-        if path.is_file() and path.suffix not in (".pyc", ".so") and not path.name.startswith(".")
+        if path.is_file() and path.suffix != ".pyc" and not path.name.startswith(".")
     )
 
 

@@ -32,7 +32,7 @@ def test_child():
     ("path", "expected"),
     [
         ("wal/segment.py", {"wal"}),
-        ("kvstore/store/mvcc/_tree.c", {"txn", "range"}),
+        ("kvstore/store/mvcc/tree.json", {"txn", "range"}),
         ("kvstore/store/commands.py", {"store"}),
         ("kvstore/store/untested/module.py", {"store"}),
         ("tests/kvstore/store/mvcc/test_txn.py", {"txn"}),

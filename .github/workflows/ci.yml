@@ -59,7 +59,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      # Debian 12's compiler lacks C23.
+      # The aging test's clock library needs C23, which Debian 12's compiler lacks.
       - name: Install GCC
         run: |
           micromamba create -q -y -p "$RUNNER_TEMP/gcc" -c conda-forge gcc=16

@@ -153,7 +153,7 @@ class Project:
 def _ignore(directory: str, names: list[str]) -> list[str]:
     """Omit what a fresh clone lacks, and the large folders that Compose does not use."""
     if Path(directory) != ROOT:
-        return [name for name in names if name == "__pycache__" or name.endswith(".so")]
+        return [name for name in names if name == "__pycache__"]
     unused = {"tests", "bench", "data", "dist", "site"}
     return [
         name for name in names if name in unused or (name[0] == "." and name != ".dockerignore")
