@@ -26,6 +26,9 @@ PARTS: Final = {
     "rest_fleet": "shared changes and a rolling restart under 10,000 REST clients",
     "run_fleet": "a shared change and a rolling restart under 3,000 instances of kvstore run",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
+    "calls": "CPU time of small gRPC calls beside the previous release and etcd",
+    "kubernetes": "Kubernetes' load beside the previous release and etcd",
+    "start": "CPU time of commands and memory of kvstore run beside the previous release",
     "history": "memory of three nodes, empty and after the same 100,000 puts",
     "failover": "time from killing the leader to the next write",
     "gateway": "requests through the gateway, nginx, HAProxy and Traefik",
@@ -37,7 +40,7 @@ QUICK_SECONDS: Final = 1
 
 @click.command(
     epilog="Running all parts takes about 35 minutes, or 5 with --quick. "
-    "Requires wrk, nginx, Go 1.27, Java 25 and Maven 3.10. "
+    "Requires wrk, nginx, etcdctl, Go 1.27, Java 25 and Maven 3.10. "
     "HAProxy and Traefik are measured if they are in PATH. "
     "The REST part uses the consul in PATH, or installs it with micromamba or conda."
 )

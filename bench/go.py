@@ -3,8 +3,11 @@
 import functools
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from bench.figures import BenchError
 
@@ -43,6 +46,18 @@ def build(sources: Path, package: str, program: Path) -> None:
         raise BenchError(f"go build timed out after {BUILD_SECONDS_MAX:.0f} s") from error
     if response.returncode != 0:
         raise BenchError(f"cannot build {program.name}: {response.stderr.strip()}")
+
+
+def run[T](program: Path, arguments: Sequence[str], result_type: type[T]) -> T:
+    """Run a load generator, and decode the JSON that it prints.
+
+    Raises:
+        BenchError: It failed.
+    """
+    result = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise BenchError(f"{program.name} {' '.join(arguments)} failed: {result.stderr.strip()}")
+    return msgspec.json.decode(result.stdout, type=result_type)
 
 
 @functools.cache

@@ -1,4 +1,4 @@
-"""The memory of kvstore and etcd after the same writes. Takes about a minute."""
+"""Memory after the same writes, beside the previous release and etcd. Takes about a minute."""
 
 import base64
 from collections.abc import Iterator
@@ -6,12 +6,13 @@ from pathlib import Path
 from statistics import mean
 from typing import Final
 
-from bench.figures import BenchError, Section, Table
+from bench.comparison import ETCD, Comparison
+from bench.figures import BenchError, Section
 from bench.filling import key_of, send_all
-from bench.growth import at_most_etcds, post, running, section
+from bench.growth import post, running, section
 from bench.parts import Options, say
 from bench.processes import memory, wait_quiet
-from bench.systems import System, etcd, ours
+from bench.systems import System, etcd, ours, previous
 
 VERSIONS: Final = 100_000
 VERSIONS_QUICK: Final = 2_000
@@ -28,25 +29,22 @@ revision. etcd's includes the touched pages of its mapped file."""
 
 
 def measure(options: Options, base_dir: Path) -> Section:
-    """Measure both systems while they are empty, and after a fixed number of puts.
+    """Measure the systems while they are empty, and after a fixed number of puts.
 
     Raises:
         BenchError: A system did not start, or a put failed.
     """
     versions = VERSIONS_QUICK if options.quick else VERSIONS
-    systems = [ours(), etcd()]
-    empty, filled = [], []
+    systems = [ours(), previous(), etcd()]
+    sizes = Comparison()
     for system in systems:
         with running(system, base_dir):
-            empty.append(_mebibytes_per_node(system, versions=0))
+            sizes.add("no data", system.name, _mebibytes_per_node(system, versions=0))
             send_all(system.urls[0], "/v3/kv/put", _puts(versions), CONNECTIONS)
-            filled.append(_mebibytes_per_node(system, versions))
-        say(f"history: {system.name}: from {empty[-1]:.0f} to {filled[-1]:.0f} MiB")
-    rows, goals = [], []
-    for data, (own, peer) in {"no data": empty, f"{versions:,} versions": filled}.items():
-        rows.append([data, f"{own:.0f}", f"{peer:.0f}", f"{own / peer:.2f}"])
-        goals.append(at_most_etcds(f"memory per node with {data}", own, peer))
-    table = Table(header=["MiB per node", "kvstore", "etcd", "ratio"], rows=rows)
+            sizes.add(f"{versions:,} versions", system.name, _mebibytes_per_node(system, versions))
+        say(f"history: measured {system.name}")
+    goals = [sizes.at_most(f"memory per node with {row}", [row], ETCD, 1) for row in sizes.rows]
+    table = sizes.table("MiB per node", ".0f")
     text = TEXT.format(
         versions=versions, connections=CONNECTIONS, keys=KEYS, value_bytes=VALUE_BYTES
     )
