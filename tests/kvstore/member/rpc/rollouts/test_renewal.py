@@ -7,7 +7,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
-from kvstore.member.api.json import unary
+from kvstore.member.api.json import report_decoder
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.member.rpc.rollouts import known_reports
 from kvstore.member.rpc.rollouts.reports import Reports
@@ -36,13 +36,25 @@ async def renew(
 
 
 def test_only_small_and_recent_requests_stay_decoded() -> None:
-    decode, body = unary.report_decoder(100), b"{}".ljust(unary.CACHED_REPORT_BYTES_MAX)
+    times = [0.0]
+    decode = report_decoder.ReportDecoder(100, lambda: times[-1]).decode
+    body = b"{}".ljust(report_decoder.BODY_BYTES_MAX)
     first = decode(body)
-    assert decode(body) is first
     assert decode(body + b" ") is not decode(body + b" ")
-    for revision in range(unary.CACHED_REPORTS_MAX):
-        decode(b'{"revision": %d}' % revision)
+    for repeated in (body, body, b"{}", b"{}"):
+        times.append(times[-1] + report_decoder.GENERATION_SECONDS)
+        assert (decode(repeated) is first) == (repeated is body)
     assert decode(body) is not first
+
+
+def test_requests_of_a_large_fleet_stay_decoded_up_to_a_size() -> None:
+    decode = report_decoder.ReportDecoder(100, lambda: 0.0).decode
+    bodies = [(b'{"revision": %d}' % number).ljust(450) for number in range(12_000)]
+    first = list(map(decode, bodies))
+    assert all(decode(body) is request for body, request in zip(bodies, first, strict=True))
+    with mock.patch.object(report_decoder, "GENERATION_BYTES_MAX", 1):
+        decode(b"{}")
+        assert decode(bodies[0]) is not first[0]
 
 
 @scenario()
