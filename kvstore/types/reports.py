@@ -257,6 +257,8 @@ class ConfigReportResponse(Record):
         member_stamp: Changes with the member list.
         renewal: The result of the request's renewal. It is absent unless the caller may read and
             write the key.
+        pause_ms: While many instances wait for turns, about how long this one should pause before
+            it asks again. It must still repeat its report within the TTL.
     """
 
     header: ResponseHeader | None = None
@@ -264,6 +266,7 @@ class ConfigReportResponse(Record):
     outage_round: Int64 = 0
     member_stamp: Int64 = 0
     renewal: RenewalResult | None = None
+    pause_ms: Int64 = 0
 
 
 class InstanceHealth(StoredRecord):

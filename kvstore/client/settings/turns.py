@@ -143,5 +143,6 @@ class Turns:
             waited = self._heard_at - self._requested_at
         seconds = min(max(waited / 4, POLL_SECONDS_MIN), POLL_SECONDS_MAX)
         seconds = max(seconds, POLL_LATENCIES_MIN * (self._clock() - self._sent_at))
+        seconds = max(seconds, response.pause_ms / 1000)
         # A member grants a service one turn at a time, so requests must not arrive together.
         return seconds * random.Random().uniform(0.5, 1)

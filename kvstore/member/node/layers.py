@@ -154,7 +154,8 @@ class Replication:
             failed,
             REQUEST_SECONDS + 2 * config.election_timeout_ms / 1000,
         )
-        self.overload = Overload(self.view, self.peers, Intake(loop, clock))
+        election_seconds = config.election_timeout_ms / 1000
+        self.overload = Overload(self.view, self.peers, Intake(loop, clock), election_seconds)
         self.command_times = CommandTimes(self.driver.raft, self.applier, self.voter_clocks)
         self.internal_proposals = InternalProposals(self.view, self.proposals)
 

@@ -7,6 +7,8 @@ its last report in effect, because it may be busier still.
 
 A client that gives up on a waiting connection and dials again has waited for longer than any
 connection shows. While that keeps happening, a member reports the time since it began.
+
+A frozen member reports nothing, although its clients wait too. The leader notices its silence.
 """
 
 import logging
@@ -28,6 +30,8 @@ log = logging.getLogger("kvstore.server")
 
 MARGIN_SECONDS: Final = 1.0
 """Added to a reported delay, for the time that the report and the renewals before it travel."""
+DELAY_SECONDS: Final = 1.0
+"""From this delay on, a member's clients may time out, and lose more time on their way back."""
 CALM_SECONDS: Final = 2.0
 """A member keeps reporting for this long after its overload, which often returns."""
 REDIAL_SECONDS: Final = 5.0
@@ -45,16 +49,27 @@ _decode_report = msgspec.msgpack.Decoder(tuple[int, float | None]).decode
 class Overload:
     """Follows the intake of this member and, on the leader, of the others.
 
+    Args:
+        silent_seconds: The election timeout. A follower that is silent for this long is frozen.
+
     Attributes:
+        delayed_at: When this member, as the leader, last saw a member frozen or ``DELAY_SECONDS``
+            behind its clients.
         seconds_total: The time during which this member was overloaded.
     """
 
-    def __init__(self, view: NodeStatus, peers: Peers, intake: Intake) -> None:
+    def __init__(
+        self, view: NodeStatus, peers: Peers, intake: Intake, silent_seconds: float
+    ) -> None:
         self.intake = intake
         self._view = view
         self._peers = peers
         self._reports: dict[int, tuple[float, float]] = {}
         """When each overloaded member last reported, and its delay then."""
+        self._silent_seconds = silent_seconds
+        self._heard: dict[int, tuple[int, float]] = {}
+        """The bytes that the leader has received from each linked member, and since when."""
+        self.delayed_at = -inf
         self._calm_at = -inf
         self._redialing_since = inf
         """When the first of the clients that still dial again began to wait."""
@@ -89,11 +104,27 @@ class Overload:
             is_gone = member != view.member_id and not view.is_linked(member)
             if is_gone or now - at > OVERLOAD_SECONDS_MAX:
                 del self._reports[member]
+        if (
+            self._has_frozen_follower(now)
+            or self.read_until + MARGIN_SECONDS <= now - DELAY_SECONDS
+        ):
+            self.delayed_at = now
         if not is_overloaded:
             self.intake.forget_served()
         elif delay >= WARNING_DELAY_SECONDS and now >= self._next_warning:
             self._next_warning = now + WARNING_SECONDS
             self._warn(delay)
+
+    def _has_frozen_follower(self, now: float) -> bool:
+        """Return whether a linked member has recently stopped responding to this leader."""
+        view, earlier = self._view, self._heard
+        self._heard = {}
+        for member in filter(view.is_linked, view.others) if view.leads else ():
+            received = self._peers.received_bytes_total.get(member, 0)
+            is_silent = member in earlier and earlier[member][0] == received
+            self._heard[member] = earlier[member] if is_silent else (received, now)
+        silences = (now - since for _, since in self._heard.values())
+        return any(self._silent_seconds <= each <= OVERLOAD_SECONDS_MAX for each in silences)
 
     def _report(self, delay: float | None, now: float) -> None:
         """Send the leader this member's delay, or None once the overload is over."""

@@ -1,5 +1,6 @@
 """The handler objects of a node, one per API service."""
 
+from functools import partial
 from typing import NamedTuple
 
 from kvstore.member.node.maintenance.memory_budget import layer_cache_bytes
@@ -45,6 +46,8 @@ from kvstore.member.rpc.readers.registry import ReaderRegistry
 from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.rollouts.handlers import RolloutHandlers
+from kvstore.member.rpc.rollouts.instance_leases import is_instance_lease
+from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.search import SearchHandlers
 from kvstore.member.rpc.service_accounts import CredentialHandlers
 from kvstore.member.rpc.system_access import SystemAccess
@@ -147,11 +150,13 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     statuses = Statuses(backend)
     node.notes.share("services", ServiceNotes(node.view).topic())
     instance_tasks = Tasks(tasks.deliveries)
-    control = RolloutControl(access, kv, policies, reports, statuses.states)
+    waits = Waits(node.view, node.peers)
+    node.coordination.leases.may_spare = partial(is_instance_lease, node.view)
+    control = RolloutControl(access, kv, policies, reports, statuses.states, waits)
     reads = DocumentReadHandlers(
         access, node.hub, watch, instance_tasks, checks.view_violations, control.end_conflicted
     )
-    rollouts = RolloutHandlers(access, reads.views, reports, control, instance_tasks)
+    rollouts = RolloutHandlers(access, reads.views, reports, control, waits, instance_tasks)
     # The hooks run in reverse order, so polls end before their tasks are awaited.
     node.before_stop += [instance_tasks.stop, rollouts.stop, reads.stop]
     scheduler = Scheduler(backend)

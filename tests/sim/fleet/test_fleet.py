@@ -96,7 +96,7 @@ def any_difference_counts(_: Original, self: ErrorCount, other: ErrorCount, *_re
 
 
 @mutant("max down", TurnKeeper._has_room)
-async def every_turn_is_granted(*_: Any) -> bool:
+def every_turn_is_granted(*_: Any) -> bool:
     """A member does not count the instances that are down."""
     return True
 

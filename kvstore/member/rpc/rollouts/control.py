@@ -39,6 +39,7 @@ from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.routed import RoutedServices
 from kvstore.member.rpc.rollouts.status import States, StatusReader
+from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
 from kvstore.rollouts import messages
@@ -83,6 +84,7 @@ class RolloutControl:
         policies: PolicyHandlers,
         index: ReportIndex,
         states: States,
+        waits: Waits,
     ) -> None:
         self._access = access
         self._reader = partial(
@@ -92,6 +94,7 @@ class RolloutControl:
             states=states,
             gateways=GatewayReports(),
             routed=RoutedServices(access),
+            waits=waits,
         )
         self._kv = kv
         self._policies = policies

@@ -9,6 +9,7 @@ from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.rollouts.services import RolloutServices
+from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 
@@ -22,12 +23,13 @@ class RolloutHandlers:
         views: ConfigViews,
         index: ReportIndex,
         control: RolloutControl,
+        waits: Waits,
         tasks: Tasks,
     ) -> None:
         self.access = access
         self.control = control
         self._tasks = tasks
-        self._reports = Reports(access, views)
+        self._reports = Reports(access, views, waits)
         self._index = index
         self._services = RolloutServices(access)
 

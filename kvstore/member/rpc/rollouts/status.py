@@ -24,6 +24,7 @@ from kvstore.member.rpc.records.rollouts import (
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
+from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.rollouts.workers import merged
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import Visibility
@@ -55,12 +56,14 @@ class StatusReader:
         states: States,
         gateways: GatewayReports,
         routed: RoutedServices,
+        waits: Waits,
     ) -> None:
         self._access = access
         self._index = index
         self._states = states
         self._gateways = gateways
         self._routed = routed
+        self._waits = waits
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
         self._visibility = Visibility(access.backend.machine.auth, identity)
         self._hides_instances = False
@@ -228,9 +231,10 @@ class StatusReader:
         for count, name in enumerate(keys, 1):
             if not count % _STEP and budget.spent():
                 yield
-            report = report_in(self._access.store.get(name, revision))
-            if report is None:
+            record = self._access.store.get(name, revision)
+            if record is None or (report := report_in(record)) is None:
                 continue
+            report.turn = self._waits.turn_of(report, record)
             prefixes = tuple(report.prefixes)
             if prefixes not in known:
                 is_listed = self._visibility.lists(request.prefix, prefixes)

@@ -16,7 +16,8 @@ A stopped instance counts as down, because its service manager may be about to s
 instance has a turn while it starts, and then takes the place of a stopped one. If it does not name
 its service yet, see ``unnamed_starts.py``.
 
-A turn can outlast the report of an instance that is killed; see ``killed_turns.py``.
+A turn can outlast the report of an instance that is killed; see ``killed_turns.py``. A healthy
+instance's wait for a turn needs no key; see ``waits.py``.
 """
 
 import math
@@ -26,9 +27,10 @@ from typing import Final
 from kvstore import types as t
 from kvstore.member.rpc.records.rollouts import RESULTS
 from kvstore.member.rpc.rollouts.killed_turns import TIMERS, TURNS, KilledTurns
+from kvstore.member.rpc.rollouts.pace import Pace
 from kvstore.member.rpc.rollouts.pools import Pool, group_pools, pools_of
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
-from kvstore.member.rpc.rollouts.unnamed_starts import count_starts, start_keys, unnamed
+from kvstore.member.rpc.rollouts.unnamed_starts import NAMED, count_starts, start_keys, unnamed
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -46,8 +48,11 @@ type Write = Callable[[list[t.Compare], list[t.RequestOp]], Awaitable[bool]]
 class TurnKeeper:
     """Decides who has a turn. Every coroutine raises ``KvError`` if the cluster is unavailable."""
 
-    def __init__(self, access: SystemAccess) -> None:
+    def __init__(self, access: SystemAccess, is_busy: Callable[[], bool]) -> None:
         self._access = access
+        self._ordinary_pace = Pace(access.backend.loop.time, is_busy)
+        self._urgent_pace = Pace(access.backend.loop.time, is_busy)
+        """Separate, so that a rollback does not queue behind a large change of other services."""
         self._killed = KilledTurns(access)
         self._granting: set[bytes] = set()
         """The pools for which this member has a grant in flight."""
@@ -146,6 +151,8 @@ class TurnKeeper:
         must_sweep = self._access.backend.loop.time() >= self._sweep_at
         if report.turn != t.TURN_WAITING or report.rollout or must_sweep:
             return False
+        if not self._pace(report, request).allows_grant():
+            return True
         pools = self._limiting(pools)
         is_granting = not self._granting.isdisjoint(_prefixes(pools))
         return is_granting or not self._has_room(report, pools, request, {})
@@ -165,25 +172,27 @@ class TurnKeeper:
     async def _grant(
         self, report: t.InstanceReport, request: t.ConfigReportRequest, write: Write
     ) -> bool:
-        revision = self._access.store.revision
+        revision, pace = self._access.store.revision, self._pace(report, request)
         pools = self._limiting(pools_of(self._access, report))
         prefixes = _prefixes(pools)
         # Concurrent grants in one pool would only conflict, and the instance asks again soon.
-        if not self._granting.isdisjoint(prefixes):
+        if not (self._granting.isdisjoint(prefixes) and pace.allows_grant()):
             return False
         self._granting.update(prefixes)
         try:
-            # A failing instance has nothing to lose, and one with candidates may be rolling back.
-            is_urgent = request.turn == t.TURN_FAILING or report.rollout
+            is_urgent = _is_urgent(report, request)
             killed = {} if is_urgent else await self._killed.count(report, prefixes)
             if not self._has_room(report, pools, request, killed):
                 return False
             report.turn = t.TURN_DOWN
-            operations = await self._begin(report, request)
             conditions = [_no_turn_since(revision, prefix) for prefix in prefixes]
-            return await write(conditions, operations)
+            with pace.grant():
+                return await write(conditions, await self._begin(report, request))
         finally:
             self._granting.difference_update(prefixes)
+
+    def _pace(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> Pace:
+        return self._urgent_pace if _is_urgent(report, request) else self._ordinary_pace
 
     def _has_room(
         self,
@@ -253,6 +262,16 @@ class TurnKeeper:
                 await access.propose(Kind.TXN, t.TxnRequest([unchanged(timer, 0)], [delete(key)]))
         for start in range(0, len(copies), SWEEP_KEYS_MAX):
             await access.propose(Kind.TXN, t.TxnRequest([], copies[start : start + SWEEP_KEYS_MAX]))
+
+
+def is_membership(key: bytes) -> bool:
+    """Return whether a key only counts its instance, and holds neither a turn nor a place."""
+    return key.startswith(NAMED) or (key.startswith(TURNS) and key.rsplit(b"/", 2)[1] == b"all")
+
+
+def _is_urgent(report: t.InstanceReport, request: t.ConfigReportRequest) -> bool:
+    # A failing instance has nothing to lose, and one with candidates may be rolling back.
+    return request.turn == t.TURN_FAILING or bool(report.rollout)
 
 
 def _has_served(report: t.InstanceReport | None) -> bool:

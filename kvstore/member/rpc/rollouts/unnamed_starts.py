@@ -20,7 +20,7 @@ from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 
 _DOWN: Final = TURNS + b"starts/down/"
-_NAMED: Final = TURNS + b"starts/named/"
+NAMED: Final = TURNS + b"starts/named/"
 
 
 def unnamed(report: t.InstanceReport) -> t.InstanceReport:
@@ -36,7 +36,7 @@ def start_keys(
     name, is_named = report.id.encode(), bool(group_of(report).service)
     own, across_hosts = _groups(report)
     keys = {_DOWN + group + name: is_starting and not is_named for group in (own, across_hosts)}
-    keys[_NAMED + own + name] = is_named and not is_leaving
+    keys[NAMED + own + name] = is_named and not is_leaving
     return keys
 
 
@@ -49,7 +49,7 @@ def count_starts(store: Store, report: t.InstanceReport) -> int:
     if not count(_DOWN):
         return 0
     own, across_hosts = _groups(report)
-    is_alone = count(_NAMED + own) <= 1
+    is_alone = count(NAMED + own) <= 1
     return max(count(_DOWN + own), count(_DOWN + across_hosts) if is_alone else 0)
 
 

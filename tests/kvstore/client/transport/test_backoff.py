@@ -68,12 +68,14 @@ def test_pauses_grow_only_while_members_are_busy(monkeypatch, state, factor):
     assert client.jitter(1) == 1
 
 
-@pytest.mark.parametrize(("latency", "longest"), [(0.001, POLL_SECONDS_MIN), (0.5, 5)])
-def test_requests_for_a_turn_slow_down_with_the_member(latency, longest):
+@pytest.mark.parametrize(
+    ("latency", "pause_ms", "longest"), [(0.001, 0, POLL_SECONDS_MIN), (0.5, 0, 5), (0, 9000, 9)]
+)
+def test_requests_for_a_turn_slow_down_with_the_member(latency, pause_ms, longest):
     turns, report, times = Turns(), t.ConfigReportRequest(), [0.0]
     turns.attach(lambda: None, lambda: times[-1])
     turns.request()
     turns.fill(report)
     times.append(latency)
-    pause = turns.accept(report, t.ConfigReportResponse(turn=t.TURN_WAITING))
+    pause = turns.accept(report, t.ConfigReportResponse(turn=t.TURN_WAITING, pause_ms=pause_ms))
     assert longest / 2 <= pause <= longest

@@ -6,7 +6,7 @@ from collections.abc import Sized
 import pytest
 
 from kvstore.errors import ErrorKind, KvError, StateError
-from kvstore.store.lease.clock import TAKE_OVER_BATCH
+from kvstore.store.lease.clock import TAKE_OVER_BATCH, Sparing
 from kvstore.store.lease.lessor import TTL_SECONDS_MAX, UNSORTED_KEYS_MAX, Lessor
 from kvstore.store.mvcc.incremental_free import FREE_STEP
 from kvstore.types import LeaseId
@@ -493,3 +493,14 @@ def test_lessor_is_freed_incrementally():
         before = held()
     assert held() == 0
     assert lessor._clock is None
+
+
+def test_lease_is_not_spared_once_its_expiry_may_be_in_flight():
+    lessor = leading()
+    lessor.grant(ONE, 5, 0.0)
+    lessor.grant(TWO, 7, 0.0)
+    assert lessor.expired(5.0, 10, Sparing(5.0, -100.0, lambda _: True)) == [ONE]
+    assert lessor.expired(9.0, 10, Sparing(9.0, 9.0, lambda _: True)) == [ONE]
+    assert (lessor.is_spared(ONE), lessor.is_spared(TWO)) == (False, True)
+    lessor.revoke(TWO)
+    assert not lessor.is_spared(TWO)

@@ -334,7 +334,7 @@ async def test_only_routine_reports_stop_waiting_for_a_slow_log(cluster: Cluster
     assert await revisions(host) == [2] * len(FLEET)
 
 
-@pytest.mark.parametrize(("delay", "count"), [(0.7, 64), (0.75, 8)])
+@pytest.mark.parametrize(("delay", "count"), [(0.09, 64), (0.1, 2)])
 def test_deliveries_slow_down_while_renewals_are_late(delay: float, count: int) -> None:
     async def work(_: object) -> None:
         delivered: list[int] = []
