@@ -1,6 +1,7 @@
 """Warnings about who loses which access when users, roles, tokens or issuers change."""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Final
 
 from kvstore import types as t
@@ -54,10 +55,10 @@ async def _warnings(reader: Reader, action: t.Record) -> AsyncIterator[str]:
         return
     if isinstance(action, t.TokenRevokeRequest):
         token = (await holders.tokens(reader)).get(action.name)
-        if token is not None and not token.roles:
-            for loss in _lost_permissions(token.permissions, []):
-                yield f"{holders.token_holder(token).label} loses {loss}"
-            return
+        if token is not None and (used_at := max(token.last_used_at, token.old_last_used_at)):
+            moment = f"{datetime.fromtimestamp(used_at, UTC):%Y-%m-%dT%H:%M:%SZ}"
+            yield f"{holders.token_holder(token).label} was last used at {moment}"
+        return
     # Like the action, this requires the root role.
     await reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)
     if isinstance(action, t.AuthDisableRequest):
@@ -130,8 +131,6 @@ async def _new_roles(
             return [_without(await holders.user_holder(reader, name), role)]
         case t.AuthRoleDeleteRequest(role) if role != ROOT:
             return [_without(holder, role) for holder in await _holders_of(reader, role)]
-        case t.TokenRevokeRequest(name) if token := (await holders.tokens(reader)).get(name):
-            return [(holders.token_holder(token), [])]
         case t.IssuerDeleteRequest(name):
             return await _remapped(reader, t.TrustedIssuer(name))
         case t.IssuerSetRequest(issuer) if issuer is not None:

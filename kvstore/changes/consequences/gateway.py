@@ -30,7 +30,7 @@ from kvstore.routes.parsing.last_known_good import search_history
 from kvstore.routes.parsing.route_parser import changed_routes
 from kvstore.routes.parsing.stored_issuers import invalid_auth_services, valid_auth_services
 from kvstore.routes.reach.conflicts import unused_messages, unused_routes
-from kvstore.routes.reach.plan import plan_lines
+from kvstore.routes.reach.plan import plan_lines, takes_requests
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.table.availability import has_instance, unavailable_error
 from kvstore.routes.table.policy import Timeouts
@@ -203,7 +203,11 @@ async def _instance_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterat
         if route.services not in known:
             known[route.services] = await _instances(reader, registrations, route.services)
         services = known[route.services]
-        if has_new_targets and not has_instance(services, route.targets):
+        if (
+            has_new_targets
+            and not has_instance(services, route.targets)
+            and not (old is None and await _is_stored_first(reader, changes, route, services))
+        ):
             reason = unavailable_error(services, route.targets).detail
             unavailable.setdefault(reason, []).append(route.name)
         instances = (it for name in route.used_services for it in services.instances(name))
@@ -218,6 +222,15 @@ async def _instance_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterat
             f"gRPC calls ignore timeouts.response and timeouts.idle of {routes}; set "
             "timeouts.total to limit them"
         )
+
+
+async def _is_stored_first(
+    reader: Reader, changes: KeyChanges, route: GatewayRoute, services: KnownServices
+) -> bool:
+    """Return whether a new route only waits for its services to start, and harms no caller."""
+    if not route.services.isdisjoint(services.by_name):
+        return False
+    return not takes_requests(await route_change(reader, changes), route)
 
 
 def _needs_total(route: GatewayRoute | None) -> bool:

@@ -179,7 +179,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         DocumentHandlers(
             access, documents, Workers(node.new_lane, node.clock), tasks, reports, checked_readers
         ),
-        ExplainHandlers(access, documents, instance_readers, checks.view_violations, tasks),
+        ExplainHandlers(
+            access, documents, instance_readers, checked_readers, checks.view_violations, tasks
+        ),
         readers,
         watch,
         lease,

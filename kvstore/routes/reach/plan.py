@@ -44,6 +44,16 @@ def plan_lines(change: RouteChange) -> Iterator[str]:
     yield from _new_inheritances(change)
 
 
+def takes_requests(change: RouteChange, route: GatewayRoute) -> bool:
+    """Return whether a written route gets requests that went to another service before."""
+    conditions = entrances_of(change.after.table.services, route)[0].conditions
+    for sample in common_requests(conditions, conditions, change.after.depth):
+        before, after = change.before.access(sample), change.after.access(sample)
+        if before and after and after.route == route.name and before.services - route.services:
+            return True
+    return False
+
+
 def _effects(
     change: RouteChange, old: GatewayRoute | None, new: GatewayRoute | None
 ) -> Iterator[str]:

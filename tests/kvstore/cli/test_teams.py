@@ -265,7 +265,6 @@ def test_lead_manages_policies_and_tokens(site: Site) -> None:
     site.run("ann", "token rotate shop.ci")
     preview = site.run("ann", "token revoke shop.ci --dry-run")
     assert "would revoke token shop.ci, which may read config/base/*" in preview.out
-    assert "loses the permission to read all keys that begin with config/base/" in preview.err
     site.run("ann", "token revoke shop.ci")
     for line in (
         "revoke shop.audit",

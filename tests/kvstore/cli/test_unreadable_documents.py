@@ -104,7 +104,7 @@ def test_put_del_and_apply_name_the_reader_that_they_break(apply, db, run):
     errors = run("del", "--dry-run", "--prefix", "shop/")[2]
     assert (errors.startswith(warning), "no keys under shop/" in errors) == (True, True)
     assert run("service", "add", "job", "--prefix=shop/", "--optional=shop/")[0] == 0
-    assert "with this change, shop/ has no keys" in run("del", "--dry-run", "--prefix", "shop/")[2]
+    assert run("del", "--dry-run", "--prefix", "shop/")[2] == errors, "job does not need it"
     assert apply("home: /", options=["--force"])[2].count(warning) == 1
 
 

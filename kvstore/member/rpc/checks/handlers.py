@@ -11,6 +11,7 @@ from kvstore import types as t
 from kvstore.changes.checks.table import REJECTING_KINDS
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.checks.changed_layers import ChangedLayers
+from kvstore.member.rpc.checks.deleted_secrets import find_deleted_secrets
 from kvstore.member.rpc.checks.dependencies import Dependencies
 from kvstore.member.rpc.checks.gate import Gate
 from kvstore.member.rpc.checks.layer_writes import LayerWrites
@@ -87,6 +88,7 @@ class CheckHandlers:
         self._quick = (
             MemberCheck(partial(find_nested, access)),
             MemberCheck(partial(find_secret_files, backend)),
+            MemberCheck(partial(find_deleted_secrets, backend)),
         )
         self.gate = Gate(
             lambda: backend.applier.machine, (*self._masking, *self._building, *self._quick)

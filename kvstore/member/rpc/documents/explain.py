@@ -18,6 +18,7 @@ from kvstore.member.rpc.document_reads.snapshot import FindViolations, Snapshot
 from kvstore.member.rpc.document_reads.views import checked
 from kvstore.member.rpc.documents.origins import PropertyDescriber
 from kvstore.member.rpc.history import HistoryHandlers
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
 from kvstore.member.rpc.records.rollouts import ROLLOUTS
 from kvstore.member.rpc.system_access import SystemAccess
@@ -43,12 +44,14 @@ class ExplainHandlers:
         access: SystemAccess,
         documents: Documents,
         instances: InstanceReaders,
+        readers: CheckedReaders,
         find_violations: FindViolations,
         tasks: Tasks,
     ) -> None:
         self._access = access
         self._documents = documents
         self._instances = instances
+        self._readers = readers
         self._find_violations = find_violations
         self._tasks = tasks
 
@@ -143,7 +146,9 @@ class ExplainHandlers:
         """Explain a document even if readers get an error instead, which becomes a warning."""
         layers = view.layers
         settings, warnings = await self._documents.explain(layers, format_name, caller.address)
-        warnings += [f"{key_text(each.prefix)} has no keys" for each in layers if not each.items]
+        for prefix in (each.prefix for each in layers if not each.items):
+            if not any(prefix in each.optional for each in await self._readers.under(prefix)):
+                warnings.append(f"{key_text(prefix)} has no keys")
         building = self._documents.start(view, format_name, caller.address, as_json=False)
         document: Document = await self._access.outcome(building.then)
         if document.problem is not None:

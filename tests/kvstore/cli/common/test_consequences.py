@@ -96,7 +96,20 @@ def test_route_change_warns_only_if_it_leaves_no_instance(warned, db):
     assert warnings_for(Reader.of(db.transport), KeyChanges(together)) == []
 
 
+def test_new_route_without_instances_warns_only_if_it_takes_requests(warned, db):
+    db.put("services/web/1", '{"address": "10.0.0.7:80", "version": "1"}')
+    assert warned("put gateway/routes/cart '{service: cart, host: cart.test}'") == []
+    assert warned("put gateway/routes/www '{service: web, host: www.test}'") == []
+    [typo] = warned("put gateway/routes/api '{service: wbe, host: www.test, path: /api/*}'")
+    assert typo.startswith("route api has no instance")
+    targets = "targets: [{service: web, version: 2}]"
+    [version] = warned(f"put gateway/routes/next '{{{targets}, host: next.test}}'")
+    assert "has version 2; they have 1" in version
+
+
 def test_routes_that_lack_the_same_instances_share_a_warning(db):
+    for name in ("a", "www"):
+        db.put(f"gateway/routes/{name}", f"{{service: web, host: {name}.test}}")
     routes = [
         t.PutRequest(
             b"gateway/routes/r%03d" % number, b"{service: api, host: a.test, path: /%d}" % number
@@ -109,8 +122,8 @@ def test_routes_that_lack_the_same_instances_share_a_warning(db):
     assert one.startswith("route www has no instance")
 
 
-@pytest.mark.usefixtures("db")
-def test_editing_a_timeout_repeats_no_warning(warned):
+def test_editing_a_timeout_repeats_no_warning(warned, db):
+    db.put(ROUTE, "{service: web, host: a.test}")
     fields = "service: gone, host: a.test"
     [warning] = warned(f'put {ROUTE} "{{{fields}}}"')
     assert warning.startswith("route invoices has no instance")
@@ -283,7 +296,7 @@ CI_LOST = [
         ("user revoke-role ann app", APP_LOST[:1]),
         ("user revoke-role root app", []),
         ("user delete bob", [f"user bob loses the permission to read and write {APP}"]),
-        ("token revoke web", [f"token web loses the permission to read and write {APP}"]),
+        ("token revoke web", []),
         ("issuer delete ci", CI_LOST),
         ("issuer unmap ci --subject repo", CI_LOST),
         ("issuer map ci --subject repo --role reader --role app", []),
@@ -297,7 +310,6 @@ def test_access_changes_name_who_loses_which_permission(warned, log_in, command,
 @pytest.mark.parametrize(
     ("command", "summary"),
     [
-        ("token revoke web", "would revoke token web, which has the roles app"),
         ("issuer delete ci", "would delete issuer ci"),
         ("issuer unmap ci --subject repo", "would delete the mapping from issuer ci"),
         ("auth disable", "would disable authentication"),
@@ -310,6 +322,18 @@ def test_dry_run_gives_the_same_warnings_and_changes_nothing(run, log_in, comman
     assert run(*command.split(), "--dry-run")[0] == run(*command.split())[0] == 1
     log_in("root")
     assert run(*command.split())[::2] == (0, err)
+
+
+def test_revoking_a_token_says_when_it_was_last_used(kvstore_server, run, warned, log_in):
+    code, secret, _ = run("token", "create", "job", "--role", "app")
+    assert (code, warned("token revoke job --dry-run")) == (0, [])
+    with kvstore_server.connect(token=secret.decode().strip()) as job:
+        job.get("app/a")
+    [row] = [line for line in run("token", "list")[1].decode().splitlines() if "job" in line]
+    summary = b"would revoke token job, which has the roles app\n"
+    assert run("token", "revoke", "job", "--dry-run")[1] == summary
+    [warning] = warned("token revoke job")
+    assert warning == "token job was last used at " + row.split("|")[5].strip()
 
 
 def test_losing_the_root_role_warns(warned, log_in):

@@ -14,6 +14,7 @@ from kvstore.documents.merging import values_by_path
 from kvstore.member.rpc.documents import origins
 from tests.kvstore.member.api.rest.document_layers import PORT, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.api.rest_readers import define
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -93,6 +94,8 @@ def test_problems_are_warnings_unless_there_is_no_document(monkeypatch: pytest.M
         empty, invalid = response.json["warnings"]
         assert (empty, b"hunter2" in response.body) == ("base/ has no keys", False)
         assert invalid.startswith("reading base/ + shop/ fails: ")
+        await define(leader, "shop", "base/", "shop/", optional=("base/",))
+        assert (await client("GET", EXPLAIN)).json["warnings"] == [invalid]
         for target in (
             f"{EXPLAIN}&wait=1s",
             f"{EXPLAIN}&against",

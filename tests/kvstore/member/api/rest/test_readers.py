@@ -182,14 +182,12 @@ def test_caller_learns_nothing_about_layers_that_it_may_not_read() -> None:
         await define(host, "strict", caller=root, formats=("env",))
         deletion = t.DeleteRangeRequest(b"base/", b"base0")
         probe = t.CheckRequest(deletes=[deletion], is_planned=True)
-        *optional, required = sorted(
+        undefined, required = sorted(
             texts(await host.call("check", probe, dev)),
             key=lambda warning: "reading it fails" in warning,
         )
-        assert len(optional) == 3, "one service, and two instances"
-        for warning in optional:
-            assert warning.endswith("base/ has no keys")
-            assert " reads base/ + (hidden)" in warning
+        assert undefined.endswith("base/ has no keys"), "only the instance without a definition"
+        assert " reads base/ + (hidden)" in undefined
         assert required.startswith("service (hidden) reads base/ + (hidden) in env format")
         assert "reading it fails: there are no keys under base/," in required
 
@@ -242,6 +240,37 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     (hidden,) = await patch(dev, "base/", {"db.host": "c"})
     assert hidden.endswith("overridden by (hidden)")
     assert await patch(dev, "base/", {"n": 3}) == []
+
+
+@scenario(1, size=1)
+async def test_override_is_no_surprise_if_another_service_gets_the_value(cluster: Cluster) -> None:
+    client = RestClient(host := await ready(cluster))
+    await define(host, "shop")
+    await patch(client, "prod/", {"db": {"host": "db2"}})
+    await patch(client, "staging/", {"debug": True})
+    await report(host, t.Reporter([b"base/", b"staging/"], "a", "1"))
+    assert await patch(client, "base/", {"db": {"host": "a"}}) == []
+    await patch(client, "staging/", {"db": {"host": "db3"}})
+    assert len(await patch(client, "base/", {"db": {"host": "b"}})) == 2
+
+
+@scenario(1)
+async def test_deleting_a_secret_names_the_services_that_are_reading_it(cluster: Cluster) -> None:
+    leader = await ready(cluster)
+    client = RestClient((await cluster.followers())[0])
+    await patch(client, "prod/", {"pin": "1234", "color": "red"})
+    await leader.call("policy_set", t.PolicySetRequest(t.Policy(b"prod/pin", secret=True)))
+    await define(leader, "shop")
+    assert await patch(client, "prod/&dry_run", {"pin": None}) == [], "nothing runs"
+    for name in "ab":
+        reporter = t.Reporter([b"base/", b"prod/"], name, "1")
+        await report(leader, reporter, service="shop")
+    expected = ["this deletes the secret prod/pin, which service shop is reading"]
+    assert await patch(client, "prod/", {"color": None}) == []
+    assert await patch(client, "prod/", {"pin": "5678"}) == []
+    assert await patch(client, "prod/&dry_run", {"pin": None}) == expected
+    deletion = await client("DELETE", "/v1/kv/prod/pin")
+    assert [deletion.headers["X-Kvstore-Warning"]] == expected
 
 
 @scenario(1)
@@ -345,6 +374,7 @@ async def test_writer_without_read_permission_is_checked_and_tests_no_guess(
     assert "not true or false, unlike (hidden)" in rejected.json["error"]
     assert (await ci("DELETE", "/v1/kv/last/a")).status == 204
     assert (await host.call("range", t.RangeRequest(b"last/"), root)).count == 1
+    await host.call("put", t.PutRequest(b"last/pin", b"own"), root)
     for key in (b"base/pin", b"base/db.pin"):
         checks = (t.CheckRequest([t.PutRequest(key, each)]) for each in (b"1234", b"1235"))
         right, wrong = [texts(await host.call("check", each, caller)) for each in checks]
