@@ -22,21 +22,27 @@ class Pace:
     def __init__(self, clock: Callable[[], float], is_busy: Callable[[], bool]) -> None:
         self._clock = clock
         self._is_busy = is_busy
-        self._in_flight = 0
-        self._granted_at = -math.inf
+        self._in_flight: set[str] = set()
+        """The IDs of the instances whose grants are in flight."""
+        self._began_at = -math.inf
 
-    def allows_grant(self) -> bool:
-        """Return whether a grant may begin now."""
-        if self._in_flight >= GRANTS_MAX:
+    def allows(self, instance: str) -> bool:
+        """Return whether an instance's grant may begin or continue now."""
+        if instance in self._in_flight:
+            return True
+        if len(self._in_flight) >= GRANTS_MAX:
             return False
-        return self._clock() >= self._granted_at + BUSY_SECONDS or not self._is_busy()
+        return self._clock() >= self._began_at + BUSY_SECONDS or not self._is_busy()
 
     @contextlib.contextmanager
-    def grant(self) -> Iterator[None]:
-        """Count a grant as in flight during the ``with`` block."""
-        self._granted_at = self._clock()
-        self._in_flight += 1
+    def attempt(self, instance: str) -> Iterator[None]:
+        """Count an instance's grant as in flight during the ``with`` block, if it is allowed."""
+        if instance in self._in_flight or not self.allows(instance):
+            yield
+            return
+        self._began_at = self._clock()
+        self._in_flight.add(instance)
         try:
             yield
         finally:
-            self._in_flight -= 1
+            self._in_flight.remove(instance)

@@ -151,7 +151,7 @@ class TurnKeeper:
         must_sweep = self._access.backend.loop.time() >= self._sweep_at
         if report.turn != t.TURN_WAITING or report.rollout or must_sweep:
             return False
-        if not self._pace(report, request).allows_grant():
+        if not self.pace(report, request).allows(report.id):
             return True
         pools = self._limiting(pools)
         is_granting = not self._granting.isdisjoint(_prefixes(pools))
@@ -172,11 +172,11 @@ class TurnKeeper:
     async def _grant(
         self, report: t.InstanceReport, request: t.ConfigReportRequest, write: Write
     ) -> bool:
-        revision, pace = self._access.store.revision, self._pace(report, request)
+        revision, pace = self._access.store.revision, self.pace(report, request)
         pools = self._limiting(pools_of(self._access, report))
         prefixes = _prefixes(pools)
         # Concurrent grants in one pool would only conflict, and the instance asks again soon.
-        if not (self._granting.isdisjoint(prefixes) and pace.allows_grant()):
+        if not (self._granting.isdisjoint(prefixes) and pace.allows(report.id)):
             return False
         self._granting.update(prefixes)
         try:
@@ -186,12 +186,13 @@ class TurnKeeper:
                 return False
             report.turn = t.TURN_DOWN
             conditions = [_no_turn_since(revision, prefix) for prefix in prefixes]
-            with pace.grant():
+            with pace.attempt(report.id):
                 return await write(conditions, await self._begin(report, request))
         finally:
             self._granting.difference_update(prefixes)
 
-    def _pace(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> Pace:
+    def pace(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> Pace:
+        """Return the pace that an instance's grant is subject to."""
         return self._urgent_pace if _is_urgent(report, request) else self._ordinary_pace
 
     def _has_room(

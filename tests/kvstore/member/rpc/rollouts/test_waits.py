@@ -6,6 +6,7 @@ from unittest import mock
 
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.rpc.rollouts import pace, waits
+from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.system_access import SystemAccess
 from tests.kvstore.member.rpc.rollouts.restarts import gets_turn, send
 from tests.kvstore.member.rpc.rollouts.support import ID, status, upgraded
@@ -136,6 +137,20 @@ async def test_busy_member_grants_slowly_and_urgent_turns_apart(cluster: Cluster
             assert await ask(host, prefixes) == count
         assert (await send(host, "b", "failing")).turn == "down"
     assert await ask(host, prefixes) == len(prefixes)
+
+
+@scenario()
+async def test_busy_member_processes_only_the_request_that_it_grants(cluster: Cluster) -> None:
+    host, prefixes = await upgraded(cluster), [b"s%d/" % number for number in range(8)]
+    for each in prefixes:
+        await send(host, "a", "", (each,))
+    await ask(host, prefixes)
+    with (
+        mock.patch.object(SystemAccess, "is_overloaded", True),
+        mock.patch.object(Reports, "_fill", autospec=True, side_effect=Reports._fill) as fill,
+    ):
+        assert await ask(host, prefixes) == 1
+    assert fill.call_count == 1
 
 
 @scenario(size=1)
