@@ -8,6 +8,8 @@ log = logging.getLogger("kvstore.listener")
 
 NEARLY_FULL_SHARE: Final = 0.75
 """Above this share of the limit, idle connections are closed."""
+RESERVE_SHARE: Final = 0.05
+"""The last part of the limit, which an overload must leave to other clients, such as operators."""
 TOO_MANY_CONNECTIONS: Final = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain\r\nContent-Length: 44\r\n"
     b"Retry-After: 1\r\nConnection: close\r\n\r\ntoo many connections; close some, and retry\n"
@@ -49,6 +51,11 @@ class ConnectionLimit:
     def is_nearly_full(self) -> bool:
         """Whether idle connections should make room for new ones."""
         return self.open > NEARLY_FULL_SHARE * self.connections_max
+
+    @property
+    def has_only_reserve(self) -> bool:
+        """Whether no slot is free, except for those of the reserve."""
+        return self.open >= (1 - RESERVE_SHARE) * self.connections_max
 
     def take(self) -> bool:
         """Count a new connection, or return False if the limit is reached."""

@@ -1,6 +1,6 @@
 """The input of a TLS handshake, which goes through the intake.
 
-Limiting the rate of opens does not limit this work. A busy host may connect hundreds of sockets
+Limiting the opens does not limit this work. A busy host may connect hundreds of sockets
 first, and then send all of their handshakes together.
 """
 
@@ -25,6 +25,7 @@ class HandshakeReader(asyncio.Protocol):
         self._tls = tls
         self._intake = intake
         self._plain: Any = None
+        self._has_begun = False
         self.address = address
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -39,6 +40,7 @@ class HandshakeReader(asyncio.Protocol):
 
     def read(self, data: bytes, waited_seconds: float) -> None:  # noqa: ARG002
         """Continue the handshake, and hand over the connection once it is complete."""
+        self._has_begun = True
         self._tls.data_received(data)
         if self._tls.is_established and not self._plain.is_closing():
             self._plain.set_protocol(self._tls)
@@ -62,7 +64,8 @@ class HandshakeReader(asyncio.Protocol):
 
     def eof_received(self) -> None:
         """Process waiting input, which may end with a request, unless the client gave up."""
-        self._intake.on_eof(self)
+        if self._has_begun:
+            self._intake.on_eof(self)
         self._tls.eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -11,7 +11,7 @@ import select
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from kvstore.shared.http.connection_limit import ConnectionLimit
@@ -151,7 +151,7 @@ class IncomingConnection(asyncio.Protocol):
     async def _handshake(self, tls: IncomingTls) -> None:
         # After a stall, the accept queue is full of clients that gave up. Handshakes with them
         # would delay the others until they gave up too.
-        if has_peer_closed(self._accepted):
+        if closed_by_peer([self._accepted]):
             self._accepted.close()
             raise ConnectionResetError("the connection was closed before the TLS handshake")
         self._connection_limit.handshakes_open += 1
@@ -201,9 +201,14 @@ class IncomingConnection(asyncio.Protocol):
         self._closed.set()
 
 
-def has_peer_closed(accepted: socket.socket) -> bool:
-    """Return whether the client has closed its side, even if its data is still unread."""
+def closed_by_peer(sockets: Collection[socket.socket]) -> list[socket.socket]:
+    """Return the sockets whose clients have closed their side, even if their data is unread."""
+    if not hasattr(select, "poll"):  # Windows
+        return []
     poller = select.poll()
     # Only Linux has this event. Elsewhere, at least a reset is reported.
-    poller.register(accepted, getattr(select, "POLLRDHUP", select.POLLHUP))
-    return bool(poller.poll(0))
+    event = getattr(select, "POLLRDHUP", select.POLLHUP)
+    for each in sockets:
+        poller.register(each, event)
+    closed = dict(poller.poll(0))
+    return [each for each in sockets if each.fileno() in closed]

@@ -5,25 +5,23 @@ seconds, during which timers and peers wait. So clients get one *pass* of a few 
 iteration. Work that does not fit waits here, in one queue per ``Priority``. Connections that do not
 go through the intake, such as those of peers, are read in every iteration.
 
-For example, 8,000 clients connect together. A few connections are opened per pass. When their calls
-begin to wait, the rest are held back, so that admitted clients finish before their deadlines. That
-helps only a busy server, so one with time to spare keeps opening connections.
+For example, 8,000 clients connect together. A few connections are opened per pass. While their
+calls wait, the rest are opened more slowly, so that admitted clients finish before their deadlines.
+No overload stops the opening, because a client without a connection only dials again.
 
 The decision record on overload explains the design.
 """
 
 import asyncio
 import logging
-from bisect import bisect
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from enum import IntEnum
 from functools import partial
-from math import inf
+from math import ceil, inf
 from typing import Final, Protocol
 
-from kvstore.shared.http.handshake_window import HandshakeWindow
-from kvstore.shared.http.open_rate import OpenRate
+from kvstore.shared.http.open_queue import NEWEST_FIRST_SECONDS, Open, OpenQueue, Unopened
 
 log = logging.getLogger("kvstore.http")
 
@@ -40,20 +38,20 @@ CATCH_UP_SECONDS: Final = 0.03
 Work outside the passes, such as responding to thousands of long polls, can take most of each
 iteration. Their share of a pass is then too short for the renewals that arrive.
 """
-SPARE_OPENS: Final = 4
-"""The opens that each pass's worth of time earns in which no input had to wait."""
-NEWEST_FIRST_SECONDS: Final = 1.0
-"""After this wait, every other call, handshake or connection comes from the back of its queue.
-
-In strict order, everyone would wait equally long, and could all miss their deadlines.
-"""
+OPENS_PER_PASS: Final = 8
+"""Opening a connection costs time only in later iterations, so it is counted instead of timed."""
+OVERLOAD_OPENS_PER_SECOND: Final = 100
+HANDSHAKES_WAITING_MAX: Final = 16
+"""Behind this many TLS handshakes, a connection stays unopened, which costs less if it is left."""
+ITERATION_SECONDS_MAX: Final = 0.1
+"""A longer loop iteration counts as this long, so that a pause does not cause a long pass."""
 DEPARTED_SECONDS: Final = 0.25
 """Work that has waited this long is dropped if its client has closed the connection.
 
 Without a wait, a client may send a request and close its side immediately.
 """
 GIVEN_UP_SECONDS: Final = 1.0
-"""A client that has left a connection which stayed unopened for this long has likely timed out."""
+"""A client whose renewal or unopened connection has waited this long is close to its timeout."""
 WAITING_BYTES_MAX: Final = 16 * 1024
 """A connection is not read while more of its input waits."""
 ADDRESSES_MAX: Final = 20_000
@@ -71,11 +69,18 @@ class Priority(IntEnum):
     OPEN = 4
 
 
-_PASS_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict=True))
-"""The part of a pass that is reserved for each kind. Later kinds inherit unused time."""
+_SHARES: Final = (
+    (Priority.RENEWAL, 0.6, 0.0),
+    (Priority.CALL, 0.3, 0.15),
+    (Priority.CLOSE, 0.05, 0.0),
+    (Priority.HANDSHAKE, 0.05, 0.15),
+)
+"""Each kind's part of a pass, and its minimum part of a whole loop iteration.
 
-type Open = Callable[[float], bool]
-"""Opens a connection that has waited for some seconds, or returns False if its client has left."""
+Later kinds inherit unused time. Late renewals and the work outside the passes can make an iteration
+many times as long as a pass, which would starve the others.
+"""
+
 type _Queue = deque[tuple[float, Callable[[], object], str]]
 """When each job arrived, the function that does it, and its client's address, oldest first."""
 
@@ -131,25 +136,18 @@ class Intake:
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
         self._loop = loop
         self._clock = clock
-        self._queues: tuple[_Queue, ...] = tuple(deque() for _ in Priority)
-        self._held: dict[str, _Queue] = {}
-        """Unopened connections that wait because their address owed too many handshakes.
-
-        They still belong to the queue of opens. No address has an empty entry.
-        """
+        self._queues: tuple[_Queue, ...] = tuple(deque() for _ in _SHARES)
+        self._unopened = OpenQueue()
         self._inputs: dict[Reader, _Input] = {}
         self._credit = CHECK_EVERY
         """The reads left until the next check. It is not positive while any input waits."""
         self._pass_end: float | None = None
         """When this iteration's pass ends. If set, the next pass is scheduled."""
-        self._open_rate = OpenRate(loop.time())
-        self._handshakes = HandshakeWindow()
+        self._pass_began = -inf
+        self._opens_left = 0
+        """How many more connections this pass may open."""
         self._is_sleeping = False
         """Whether a timer is set for the next open."""
-        self._has_time_to_spare = False
-        """Whether no input has had to wait since the timer was set."""
-        self._spare_opens = 0
-        """The opens that the last such pause earned. They are exempt from the shared limits."""
         self._takes_newest = [False for _ in Priority]
         self.postponed_total = [0 for _ in Priority]
         self.is_http_renewal: Callable[[bytes], bool] = lambda _: False
@@ -159,8 +157,11 @@ class Intake:
 
     def waiting(self, priority: Priority) -> int:
         """Return the number of connections in a queue."""
-        held = sum(map(len, self._held.values())) if priority is Priority.OPEN else 0
-        return len(self._queues[priority]) + held
+        return len(self._unopened if priority is Priority.OPEN else self._queues[priority])
+
+    def is_in_crowd(self, address: str) -> bool:
+        """Return whether an address is part of a severe overload. See ``OpenQueue``."""
+        return self._unopened.is_in_crowd(address, self._loop.time())
 
     def has_input(self, reader: Reader) -> bool:
         """Return whether a connection's input waits, so that its client must not time out."""
@@ -172,8 +173,8 @@ class Intake:
 
     def delay_seconds(self, now: float) -> float:
         """Return how long the oldest unread input or unopened connection has waited."""
-        renewals, calls, _, handshakes, opens = self._queues
-        return _waited(now, renewals, calls, handshakes, opens, *self._held.values())
+        renewals, calls, _, handshakes = self._queues
+        return max(_waited(now, renewals, calls, handshakes), self._unopened.waited_seconds(now))
 
     def renewal_delay_seconds(self) -> float:
         """Return how long the oldest unread renewal has waited."""
@@ -181,7 +182,7 @@ class Intake:
 
     def forget_served(self) -> None:
         """Reset ``addresses`` to the work that still waits, which may yet cause an overload."""
-        queues = (*self._queues, *self._held.values())
+        queues = (*self._queues, self._unopened)
         self.addresses = Counter(address for queue in queues for _, _, address in queue)
 
     # --- Arrivals ---------------------------------------------------------------------------------
@@ -203,7 +204,6 @@ class Intake:
         return must_wait
 
     def _keep(self, reader: Reader, data: bytes, priority: Priority) -> None:
-        self._has_time_to_spare, self._spare_opens = False, 0
         waiting = self._inputs.get(reader)
         if waiting is None:
             waiting = self._inputs[reader] = _Input()
@@ -241,7 +241,7 @@ class Intake:
 
     def close(self, reader: Reader, clean_up: Callable[[], None]) -> None:
         """Drop a closed connection's waiting input, and ``clean_up`` now or in a later pass."""
-        self._handshakes.remove(reader.address, reader)
+        self._unopened.handshakes.remove(reader.address, reader)
         if self.take(reader):
             self.dropped_total += 1
         self._credit -= 1
@@ -255,28 +255,25 @@ class Intake:
         if self._pass_end is None:
             self._begin_pass()
         now = self._loop.time()
-        is_next = not self._queues[Priority.OPEN] and address not in self._held
-        if is_next and self._may_open(now) and not self._handshakes.is_full_for(address, now):
-            self._on_open()
+        if self._may_open() and self._unopened.is_next(address, now):
+            self._opens_left -= 1
             open_connection(0.0)
         else:
-            work = partial(self._open, address, open_connection, now)
-            self._enqueue(Priority.OPEN, now, work, address)
+            self._unopened.add(Unopened(now, open_connection, address))
+            self._count(Priority.OPEN, address)
+
+    def forget_unopened(self, dropped: Container[Open]) -> None:
+        """Remove the waiting connections that their listener has closed."""
+        for connection in self._unopened.remove(dropped):
+            self._on_dropped(connection)
 
     def on_handshake(self, reader: Reader, has_ended: Callable[[], bool]) -> None:
         """Record that a new connection's client owes a response, until ``has_ended``."""
-        self._handshakes.add(reader.address, reader, has_ended, self._loop.time())
+        self._unopened.handshakes.add(reader.address, reader, has_ended, self._loop.time())
 
-    def _may_open(self, now: float) -> bool:
-        if self._spare_opens:
-            return True
-        return self._open_rate.may_open and not self._handshakes.is_full(now)
-
-    def _on_open(self) -> None:
-        if self._spare_opens:
-            self._spare_opens -= 1
-        else:
-            self._open_rate.on_open()
+    def _may_open(self) -> bool:
+        has_room = len(self._queues[Priority.HANDSHAKE]) < HANDSHAKES_WAITING_MAX
+        return has_room and self._opens_left > 0
 
     def _has_time(self) -> bool:
         """Return whether work may skip the queues, and if so, renew the credit."""
@@ -293,6 +290,9 @@ class Intake:
         self, priority: Priority, now: float, work: Callable[[], object], address: str
     ) -> None:
         self._queues[priority].append((now, work, address))
+        self._count(priority, address)
+
+    def _count(self, priority: Priority, address: str) -> None:
         self.postponed_total[priority] += 1
         if len(self.addresses) < ADDRESSES_MAX or address in self.addresses:
             self.addresses[address] += 1
@@ -300,71 +300,58 @@ class Intake:
     # --- Passes -----------------------------------------------------------------------------------
 
     def _begin_pass(self) -> float:
-        """Start the clients' time in this iteration, and return when it began."""
-        now = self._loop.time()
-        renewals, calls, _, handshakes, _ = self._queues
-        waited = _waited(now, renewals, calls, handshakes) if self._inputs else 0.0
-        self._open_rate.begin_pass(now, is_overloaded=waited >= OVERLOAD_SECONDS)
-        began = self._clock()
-        self._pass_end = began + PASS_SECONDS
+        """Start the clients' time in this iteration, and return how long the last one took."""
+        now, began = self._loop.time(), self._clock()
+        iteration_seconds = min(began - self._pass_began, ITERATION_SECONDS_MAX)
+        self._pass_began, self._pass_end = began, began + PASS_SECONDS
+        renewals, calls, _, _ = self._queues
+        if self._inputs and _waited(now, renewals, calls) >= OVERLOAD_SECONDS:
+            self._opens_left = ceil(iteration_seconds * OVERLOAD_OPENS_PER_SECOND)
+        else:
+            self._opens_left = OPENS_PER_PASS
         self._loop.call_soon(self._next_pass)
-        return began
+        return iteration_seconds
 
     def _next_pass(self) -> None:
         self._pass_end = None
-        renewals, calls, closes, handshakes, opens = self._queues
-        if renewals or calls or closes or handshakes or self._ready(Priority.OPEN):
+        if any(self._queues) or (self._unopened and self._unopened.has_ready(self._loop.time())):
             self._serve_all()
-        elif (opens or self._held) and not self._is_sleeping:
-            self._is_sleeping = self._has_time_to_spare = True
+        elif self._unopened and not self._is_sleeping:
+            self._is_sleeping = True
             self._loop.call_later(PASS_SECONDS, self._wake)
 
     def _wake(self) -> None:
         self._is_sleeping = False
-        if self._has_time_to_spare:
-            self._spare_opens = SPARE_OPENS
         if self._pass_end is None:
             self._begin_pass()
 
     def _serve_all(self) -> None:
         """Run a pass. Each queue gets to do one job, however late it is."""
-        until = self._begin_pass()
-        now = self._loop.time()
+        iteration_seconds = self._begin_pass()
+        now, until = self._loop.time(), self._pass_began
         renewals, catch_up_end = self._queues[Priority.RENEWAL], until + CATCH_UP_SECONDS
         while _waited(now, renewals) >= LATE_RENEWAL_SECONDS and until < catch_up_end:
-            self._serve(Priority.RENEWAL, [renewals], now)
+            self._serve(Priority.RENEWAL, now)
             until = self._clock()
-        for priority, share in _PASS_SHARES:
-            until += share * PASS_SECONDS
-            while queues := self._ready(priority):
-                self._serve(priority, queues, now)
-                if self._clock() >= until:
+        for priority, pass_share, iteration_share in _SHARES:
+            until += pass_share * PASS_SECONDS
+            end = max(until, self._clock() + iteration_share * iteration_seconds)
+            while self._queues[priority]:
+                self._serve(priority, now)
+                if self._clock() >= end:
                     break
+        while self._may_open() and (connection := self._unopened.take(now)) is not None:
+            _isolated(partial(self._open, connection))
 
-    def _ready(self, priority: Priority) -> list[_Queue]:
-        """Return the queues from which a job of some kind may be taken now."""
-        queues = [self._queues[priority]] if self._queues[priority] else []
-        if priority is not Priority.OPEN or not (queues or self._held):
-            return queues
-        now = self._loop.time()
-        if not self._may_open(now):
-            return []
-        is_full_for = self._handshakes.is_full_for
-        return queues + [held for host, held in self._held.items() if not is_full_for(host, now)]
-
-    def _serve(self, priority: Priority, queues: list[_Queue], now: float) -> None:
-        oldest = min(queues, key=_first_arrival)
+    def _serve(self, priority: Priority, now: float) -> None:
+        queue = self._queues[priority]
         takes_newest = self._takes_newest[priority] = (
-            priority in (Priority.CALL, Priority.HANDSHAKE, Priority.OPEN)
-            and now - _first_arrival(oldest) >= NEWEST_FIRST_SECONDS
+            priority in (Priority.CALL, Priority.HANDSHAKE)
+            and now - _first_arrival(queue) >= NEWEST_FIRST_SECONDS
             and not self._takes_newest[priority]
         )
-        _, work, _ = max(queues, key=_last_arrival).pop() if takes_newest else oldest.popleft()
-        try:
-            work()
-        except Exception:
-            # One broken connection must not stop the others.
-            log.exception("internal error while serving a connection")
+        _, work, _ = queue.pop() if takes_newest else queue.popleft()
+        _isolated(work)
 
     def _read(self, reader: Reader, waiting: _Input) -> None:
         chunks = waiting.chunks
@@ -372,8 +359,9 @@ class Intake:
             return
         if waiting.size_bytes > WAITING_BYTES_MAX:
             reader.hold_input(is_held=False)
-        self._open_rate.on_read()
         now = self._loop.time()
+        if waiting.priority is Priority.RENEWAL and now - chunks[0][0] >= GIVEN_UP_SECONDS:
+            self._unopened.add_to_crowd(reader.address, now)
         try:
             # A chunk may hand the connection over, which takes the remaining ones.
             while chunks:
@@ -383,29 +371,30 @@ class Intake:
             chunks.clear()
             self._inputs.pop(reader, None)
 
-    def _open(self, address: str, open_connection: Open, arrived: float) -> None:
-        now = self._loop.time()
-        if self._handshakes.is_full_for(address, now):
-            held = self._held.setdefault(address, deque())
-            work = partial(self._open, address, open_connection, arrived)
-            held.insert(bisect(held, arrived, key=lambda job: job[0]), (arrived, work, address))
-            return
-        if not self._held.get(address):
-            self._held.pop(address, None)
-        if open_connection(now - arrived):
-            self._on_open()
+    def _open(self, connection: Unopened) -> None:
+        if connection.open(self._loop.time() - connection.arrived):
+            self._opens_left -= 1
         else:
-            self.dropped_total += 1
-            if now - arrived >= GIVEN_UP_SECONDS:
-                self.given_up_at = now
+            self._on_dropped(connection)
+
+    def _on_dropped(self, connection: Unopened) -> None:
+        self.dropped_total += 1
+        now = self._loop.time()
+        if now - connection.arrived >= GIVEN_UP_SECONDS:
+            self.given_up_at = now
+            self._unopened.add_to_crowd(connection.address, now)
+
+
+def _isolated(work: Callable[[], object]) -> None:
+    try:
+        work()
+    except Exception:
+        # One broken connection must not stop the others.
+        log.exception("internal error while serving a connection")
 
 
 def _first_arrival(queue: _Queue) -> float:
     return queue[0][0]
-
-
-def _last_arrival(queue: _Queue) -> float:
-    return queue[-1][0]
 
 
 def _waited(now: float, *queues: _Queue) -> float:

@@ -9,6 +9,7 @@ import contextlib
 import errno
 import logging
 import socket
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, Protocol
@@ -16,8 +17,9 @@ from typing import Final, Protocol
 from kvstore.shared.http.addresses import Address, by_address, is_https
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.h2.frames import PREFACE, settings
-from kvstore.shared.http.incoming_connection import IncomingConnection, has_peer_closed
+from kvstore.shared.http.incoming_connection import IncomingConnection, closed_by_peer
 from kvstore.shared.http.intake import DEPARTED_SECONDS, Intake
+from kvstore.shared.http.open_queue import Open
 from kvstore.shared.http.sockets import SocketFile, dual_stack, open_tcp
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import IncomingTls
@@ -27,10 +29,12 @@ log = logging.getLogger("kvstore.listener")
 
 ACCEPT_BATCH_MAX: Final = 16
 """Connections accepted per loop iteration."""
-INTAKE_BATCH_MAX: Final = 128
+INTAKE_BATCH_MAX: Final = 256
 """The same with an intake, in which accepted connections wait at little cost."""
 ACCEPT_RETRY_SECONDS: Final = 1.0
 """The pause after a transient error, such as running out of file descriptors."""
+SWEEP_SECONDS: Final = 0.25
+"""How often the connections that wait in the intake are checked for clients that have left."""
 REJECTING_MAX: Final = 8
 """The maximum number of rejected connections that wait for a request before being closed."""
 REJECTING_SECONDS: Final = 0.1
@@ -126,8 +130,11 @@ class Listener:
         self.proxy_from = proxy_from
         self._loop = asyncio.get_running_loop()
         self._intake = intake
-        self._unopened: set[socket.socket] = set()
-        """The accepted sockets that wait in the intake."""
+        self._unopened: OrderedDict[socket.socket, tuple[float, Open]] = OrderedDict()
+        """The sockets that wait in the intake, oldest first, with their arrival and their job."""
+        self._dropped: set[Open] = set()
+        """The jobs of the sockets that were closed since the last sweep."""
+        self._sweep_timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._file: SocketFile | None = None
         self._paused: dict[socket.socket, asyncio.TimerHandle] = {}
@@ -169,12 +176,13 @@ class Listener:
 
     def close(self) -> None:
         """Stop accepting connections, and close those still being set up."""
-        for timer in self._paused.values():
+        for timer in filter(None, (*self._paused.values(), self._sweep_timer)):
             timer.cancel()
         for accepted in list(self._rejecting):
             self._reject(accepted)
         for accepted in list(self._unopened):
             self._drop(accepted)
+        self._dropped.clear()
         closing, self.sockets = self.sockets, ()
         for each in closing:
             self._loop.remove_reader(each)
@@ -206,15 +214,29 @@ class Listener:
                 self._pause(listening, error)
                 return
             self._last_error = ""
-            if self.connection_limit.take():
-                # A Unix socket's clients have no address.
-                self._admit(accepted, str(address[0]) if address else "")
+            # A Unix socket's clients have no address.
+            host = str(address[0]) if address else ""
+            if self._take_slot(host):
+                self._admit(accepted, host)
             elif self.connection_limit.silent_for and len(self._rejecting) < REJECTING_MAX:
                 timer = self._loop.call_later(REJECTING_SECONDS, self._reject, accepted)
                 self._rejecting[accepted] = timer
                 self._loop.add_reader(accepted, self._reject, accepted)
             else:
                 self._reject(accepted)
+
+    def _take_slot(self, address: str) -> bool:
+        """Count a new connection. The reserve is not for the crowd, or for long waits."""
+        limit = self.connection_limit
+        if self._intake is None or not limit.has_only_reserve:
+            return limit.take()
+        if self._intake.is_in_crowd(address):
+            limit.rejected += 1
+            return False
+        oldest = next(iter(self._unopened), None)
+        if oldest and self._loop.time() - self._unopened[oldest][0] >= DEPARTED_SECONDS:
+            self._drop(oldest)
+        return limit.take()
 
     def _pause(self, listening: socket.socket, error: OSError) -> None:
         """Pause accepting, because the loop would otherwise spin on the same error."""
@@ -247,10 +269,29 @@ class Listener:
         if intake is None:
             self._open(accepted, address)
         else:
-            self._unopened.add(accepted)
-            intake.open(address, partial(self._open_admitted, intake, accepted, address))
-            if accepted in self._unopened and self.has_plain:
-                self._loop.add_reader(accepted, self._greet, accepted)
+            job = partial(self._open_admitted, intake, accepted, address)
+            self._unopened[accepted] = self._loop.time(), job
+            intake.open(address, job)
+            if accepted in self._unopened:
+                if self.has_plain:
+                    self._loop.add_reader(accepted, self._greet, accepted)
+                self._schedule_sweep(intake)
+
+    def _schedule_sweep(self, intake: Intake) -> None:
+        if self._sweep_timer is None:
+            self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep, intake)
+
+    def _sweep(self, intake: Intake) -> None:
+        """Close the waiting sockets whose clients have left, long before their turn would come."""
+        self._sweep_timer, now = None, self._loop.time()
+        for accepted in closed_by_peer(self._unopened):
+            if _is_abandoned(intake, accepted, now - self._unopened[accepted][0]):
+                self._drop(accepted)
+        if self._dropped:
+            intake.forget_unopened(self._dropped)
+            self._dropped = set()
+        if self._unopened:
+            self._schedule_sweep(intake)
 
     def _greet(self, accepted: socket.socket) -> None:
         """Send a waiting HTTP/2 client an empty preface (RFC 9113 §3.4), so that it keeps waiting.
@@ -268,20 +309,17 @@ class Listener:
         """Open a connection and return True, unless its client or this listener has gone."""
         if accepted not in self._unopened:
             return False
-        if (
-            waited_seconds >= DEPARTED_SECONDS
-            and has_peer_closed(accepted)
-            and not intake.is_http_renewal(_peek(accepted))
-        ):
+        if _is_abandoned(intake, accepted, waited_seconds):
             self._drop(accepted)
             return False
-        self._unopened.remove(accepted)
+        del self._unopened[accepted]
         self._loop.remove_reader(accepted)
         self._open(accepted, address)
         return True
 
     def _drop(self, accepted: socket.socket) -> None:
-        self._unopened.remove(accepted)
+        _, job = self._unopened.pop(accepted)
+        self._dropped.add(job)
         self._loop.remove_reader(accepted)
         accepted.close()
         self.connection_limit.release()
@@ -301,6 +339,13 @@ class Listener:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(connection.abandon)
+
+
+def _is_abandoned(intake: Intake, accepted: socket.socket, waited_seconds: float) -> bool:
+    """Return whether a waiting socket's client has left, and has sent no renewal."""
+    if waited_seconds < DEPARTED_SECONDS or not closed_by_peer([accepted]):
+        return False
+    return not intake.is_http_renewal(_peek(accepted))
 
 
 def _peek(accepted: socket.socket) -> bytes:

@@ -1,10 +1,12 @@
 """Tests for listeners on both event loops: socket files, shared ports and descriptor limits."""
 
 import asyncio
+import contextlib
 import errno
 import os
 import select
 import socket
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +26,7 @@ from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http import listener as listener_module
 from kvstore.shared.http.h2 import frames
 from kvstore.shared.http.h2.hpack_encode import field
-from kvstore.shared.http.intake import Intake
+from kvstore.shared.http.intake import Intake, Priority
 from kvstore.shared.http.listener import Listener, open_listeners
 from kvstore.shared.http.sockets import KEEPALIVE_IDLE_SECONDS
 from kvstore.shared.http.tls.node_tls import Port
@@ -222,6 +224,61 @@ async def test_waiting_connection_of_a_departed_client_is_dropped_unless_it_rene
     assert sorted(received) == [keep_alive, heartbeat]
     listener.close()
     await listener.wait_closed()
+
+
+class WaitingClients:
+    """A listener whose intake opens no connection, and raw clients that have begun to dial."""
+
+    def __init__(self, stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(listener_module, "DEPARTED_SECONDS", 0.0)
+        monkeypatch.setattr(listener_module, "SWEEP_SECONDS", 0.01)
+        monkeypatch.setattr(Intake, "_may_open", lambda _: False)
+        loop = asyncio.get_running_loop()
+        self._stack = stack
+        self.intake, self.limit = Intake(loop, loop.time), RecordingLimit(20)
+        self.listener = Listener(asyncio.Protocol, self.limit, intake=self.intake)
+        stack.callback(self.listener.close)
+
+    def dial(self) -> socket.socket:
+        client = self._stack.enter_context(socket.socket(socket.AF_UNIX))
+        client.connect("socket")
+        client.sendall(b"\x16 unread")
+        return client
+
+
+@pytest.fixture
+async def waiting(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[WaitingClients]:
+    with contextlib.ExitStack() as stack:
+        clients = WaitingClients(stack, monkeypatch)
+        await clients.listener.open("socket")
+        yield clients
+
+
+@pytest.mark.skipif(not hasattr(select, "POLLRDHUP"), reason="only Linux reports a half-close")
+async def test_abandoned_dials_are_dropped_before_their_turn(waiting):
+    clients = [waiting.dial() for _ in range(10)]
+    await until(lambda: waiting.limit.open == 10)
+    for client in clients[1:]:
+        client.close()
+    await until(lambda: waiting.intake.dropped_total == 9)
+    assert waiting.limit.open == 1
+    assert waiting.intake.waiting(Priority.OPEN) == 1
+
+
+async def test_waiting_dials_never_fill_the_connection_limit(waiting):
+    clients = [waiting.dial() for _ in range(50)]
+    await until(lambda: waiting.intake.dropped_total == 50 - 19)
+    assert (waiting.limit.open, waiting.limit.rejected) == (19, 0)
+    assert select.select(clients, [], [], 0)[0] == clients[:-19], "the oldest have made room"
+
+
+@pytest.mark.parametrize("is_in_crowd", [True, False])
+async def test_last_connections_are_not_for_the_crowd(waiting, monkeypatch, is_in_crowd):
+    monkeypatch.setattr(waiting.intake, "is_in_crowd", lambda _: is_in_crowd)
+    waiting.limit.open = 19
+    waiting.dial()
+    await until(lambda: waiting.limit.open + waiting.limit.rejected == 20)
+    assert waiting.limit.rejected == is_in_crowd
 
 
 @pytest.mark.parametrize(

@@ -122,6 +122,8 @@ def test_waiting_handshake_of_a_departed_client_is_dropped(contexts):
         first, departed = (Connection(loop, intake, contexts) for _ in range(2))
         first.send()
         departed.send()
+        assert isinstance(departed.protocol, HandshakeReader)
+        departed.protocol.eof_received()
         departed.protocol.connection_lost(None)
         await first.established
         with pytest.raises(ConnectionResetError):

@@ -14,15 +14,16 @@ from kvstore.shared.http.intake import (
     CATCH_UP_SECONDS,
     CHECK_EVERY,
     DEPARTED_SECONDS,
+    GIVEN_UP_SECONDS,
+    HANDSHAKES_WAITING_MAX,
     LATE_RENEWAL_SECONDS,
-    NEWEST_FIRST_SECONDS,
+    OVERLOAD_OPENS_PER_SECOND,
     PASS_SECONDS,
-    SPARE_OPENS,
     WAITING_BYTES_MAX,
     Intake,
     Priority,
 )
-from kvstore.shared.http.open_rate import OPENS_PER_PASS, READS_PER_OPEN, OpenRate
+from kvstore.shared.http.open_queue import CROWD_SECONDS, NEWEST_FIRST_SECONDS
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 READ_SECONDS = 0.001
@@ -54,21 +55,42 @@ class Server:
 
         self.intake.open(address, open_connection)
 
-    @property
-    def opened(self) -> list[bytes]:
-        return [name for name in self.done if name != b"filler"]
-
-    def keep_busy(self, seconds: float) -> None:
-        """Make some input wait in every pass, but not long enough for an overload."""
+    def overload(self, seconds: float, outside_seconds: float = 0.0) -> None:
+        """Keep renewals and calls waiting, and spend some of each iteration outside the pass."""
         until = self.loop.now + seconds
 
         def send() -> None:
-            while not self.intake.waiting(Priority.CALL):
+            while self.intake.waiting(Priority.RENEWAL) < 1000:
+                self.send(b"renewal")
+            while self.intake.waiting(Priority.CALL) < 100:
                 self.send(b"filler")
+            self.loop.now += outside_seconds
             if self.loop.now < until:
                 self.loop.call_soon(send)
 
         send()
+
+    def dial(self, address: str, seconds: float = 2.0) -> None:
+        """Connect with a TLS handshake of two messages, and give up after some seconds."""
+        until, client = self.loop.now + seconds, Client(self, address)
+
+        def send(data: bytes) -> None:
+            if not self.intake.postpones_handshake(client, data):
+                client.read(data, 0.0)
+
+        def finish() -> None:
+            if not client.received:
+                self.loop.call_soon(finish)
+            elif self.loop.now < until:
+                send(address.encode())
+
+        def open_connection(_: float) -> bool:
+            if self.loop.now < until:
+                self.loop.call_soon(send, b"hello")
+                self.loop.call_soon(finish)
+            return self.loop.now < until
+
+        self.intake.open(address, open_connection)
 
     def use_up_pass(self) -> None:
         while not self.intake.waiting(Priority.CALL):
@@ -227,62 +249,88 @@ async def test_failing_connection_does_not_stop_the_others(server):
 
 
 @with_server
-async def test_overload_holds_back_new_connections_until_it_is_over(server):
+async def test_overload_slows_new_connections_only_while_it_lasts(server):
     server.use_up_pass()
     for _ in range(3000):
         server.send(b"call")
     await asyncio.sleep(1)
-    for _ in range(500):
+    for _ in range(5000):
         server.open(b"open")
     await asyncio.sleep(1)
-    assert 10 <= server.done.count(b"open") <= 30
+    assert 1 <= server.done.count(b"open") / OVERLOAD_OPENS_PER_SECOND <= 2
+    await asyncio.sleep(1.1)
+    assert server.done.count(b"open") == 5000
+
+
+@pytest.mark.parametrize("outside_seconds", [0.0, 0.03])
+def test_lasting_overload_leaves_time_for_calls_and_handshakes(outside_seconds):
+    async def run(loop):
+        server = Server(loop)
+        server.overload(7, outside_seconds)
+        await asyncio.sleep(2)
+        server.done.clear()
+        for _ in range(2000):
+            server.dial("10.0.0.2", 30)
+        await asyncio.sleep(4)
+        assert server.done.count(b"10.0.0.2") >= 4 * 60
+        assert server.done.count(b"filler") >= 4 * 130
+        assert server.intake.waiting(Priority.HANDSHAKE) <= 4 * HANDSHAKES_WAITING_MAX
+        await asyncio.sleep(10)
+        assert server.done.count(b"10.0.0.2") == 2000
+
+    run_virtual(run, 600.0)
+
+
+@with_server
+async def test_operator_connects_while_a_fleet_abandons_its_dials(server):
+    def redial(address):
+        if server.loop.now < until:
+            server.dial(address)
+            server.loop.call_later(2.0, redial, address)
+
+    def sweep():
+        waiting = server.intake._unopened
+        server.intake.forget_unopened(
+            {it.open for it in waiting if it.arrived < server.loop.now - 2}
+        )
+
+    until = server.loop.now + 12
+    server.overload(12)
+    for number in range(2000):
+        server.loop.call_later(number / 1000, redial, f"10.1.{number // 250}.{number % 250}")
+    for number in range(48):
+        server.loop.call_later(number / 4, sweep)
+    await asyncio.sleep(8)
+    for _ in range(10):
+        server.dial("10.9.9.9")
+        await asyncio.sleep(0.2)
+    await asyncio.sleep(1.5)
+    assert server.done.count(b"10.9.9.9") == 10
     await asyncio.sleep(10)
-    assert server.done.count(b"open") == 500
+    assert server.intake.delay_seconds(server.loop.now) == 0
 
 
 @with_server
-async def test_server_with_time_to_spare_opens_connections_although_it_was_overloaded(server):
+async def test_hosts_whose_renewals_wait_long_are_the_crowd_for_a_while(server):
     server.use_up_pass()
-    for _ in range(1500):
-        server.send(b"call")
-    await asyncio.sleep(1.6)
-    for _ in range(2500):
-        server.open(b"open")
+    Client(server, "10.0.0.2").send(b"renewal")
+    Client(server, "10.0.0.3").send(b"call")
+    server.loop.now += GIVEN_UP_SECONDS + 0.001
+    Client(server, "10.0.0.4").send(b"renewal")
     await asyncio.sleep(1)
-    assert server.done.count(b"open") >= SPARE_OPENS / PASS_SECONDS
+    assert [server.intake.is_in_crowd(f"10.0.0.{n}") for n in (2, 3, 4)] == [True, False, False]
+    await asyncio.sleep(CROWD_SECONDS)
+    assert not server.intake.is_in_crowd("10.0.0.2")
 
 
 @with_server
-async def test_server_with_time_to_spare_does_not_wait_for_silent_clients(server):
-    for number in range(HANDSHAKES_MAX):
+async def test_silent_hosts_do_not_hold_back_the_others(server):
+    for number in range(2 * HANDSHAKES_MAX):
         server.intake.on_handshake(Client(server, f"10.0.1.{number}"), lambda: False)
     for _ in range(1000):
         server.open(b"open")
-    await asyncio.sleep(1)
-    assert server.done.count(b"open") == pytest.approx(SPARE_OPENS / PASS_SECONDS, abs=SPARE_OPENS)
-
-
-@with_server
-async def test_unfinished_handshakes_hold_back_a_busy_servers_connections_for_a_while(server):
-    ended: set[int] = set()
-    server.keep_busy(3.0)
-
-    def begin_handshake(number):
-        server.intake.on_handshake(Client(server, f"10.0.1.{number}"), lambda: number in ended)
-
-    for number in range(HANDSHAKES_MAX):
-        begin_handshake(number)
-    server.open(b"first")
-    await asyncio.sleep(0.5)
-    assert server.opened == []
-    ended.add(7)
     await asyncio.sleep(0.1)
-    begin_handshake(HANDSHAKES_MAX)
-    server.open(b"second")
-    await asyncio.sleep(0.5)
-    assert server.opened == [b"first"]
-    await asyncio.sleep(HANDSHAKE_SECONDS_MAX - 1)
-    assert server.opened == [b"first", b"second"]
+    assert server.done.count(b"open") == 1000
 
 
 @with_server
@@ -361,32 +409,3 @@ def test_every_connection_gets_all_its_input_in_order(steps):
             assert [data for data, _ in client.received] == sent
 
     run_virtual(run, 600.0)
-
-
-def opens(rate: OpenRate) -> int:
-    count = 0
-    while rate.may_open:
-        rate.on_open()
-        count += 1
-    return count
-
-
-def test_one_pause_halves_the_open_rate_only_once():
-    rate = OpenRate(0.0)
-    rate.begin_pass(60.0, is_overloaded=True)
-    assert 1 / rate.interval_seconds == 1600
-    rate.begin_pass(61.0, is_overloaded=False)
-    assert opens(rate) == OPENS_PER_PASS
-    rate.begin_pass(61.0, is_overloaded=False)
-    assert opens(rate) == OPENS_PER_PASS
-
-
-def test_served_input_earns_opens_during_lasting_overload():
-    rate = OpenRate(0.0)
-    for number in range(100):
-        rate.begin_pass(number / 10, is_overloaded=True)
-        opens(rate)
-    assert 1 / rate.interval_seconds == 12.5
-    for _ in range(3 * READS_PER_OPEN + 1):
-        rate.on_read()
-    assert opens(rate) == 3
