@@ -345,12 +345,12 @@ def open_socket(
     addresses: list[str],
     seconds: float,
     context: ssl.SSLContext | None = None,
-    on_handshake: Callable[[], None] | None = None,
+    handshake: Callable[[ssl.SSLSocket], None] | None = None,
 ) -> tuple[socket.socket, str]:
     """Return a blocking socket to the first address that works, and that address.
 
     The last address gets ``seconds`` to connect and to complete the TLS handshake.
-    ``on_handshake`` is called when a handshake begins.
+    ``handshake`` performs it in place of the socket's ``do_handshake``.
 
     Raises:
         OSError: Every address failed.
@@ -365,9 +365,12 @@ def open_socket(
                 cleanup.callback(sock.close)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if context is not None:
-                    if on_handshake is not None:
-                        on_handshake()
-                    sock = context.wrap_socket(sock, server_hostname=host)
+                    sock = context.wrap_socket(
+                        sock, server_hostname=host, do_handshake_on_connect=handshake is None
+                    )
+                    cleanup.callback(sock.close)
+                    if handshake is not None:
+                        handshake(sock)
                 cleanup.pop_all()
         except OSError as error:
             RESOLVER.report_failure(host, port, address)

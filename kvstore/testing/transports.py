@@ -9,7 +9,7 @@ from concurrent.futures import CancelledError, Future
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore.client.transport.aio import AsyncEndpoint, AsyncTransport
-from kvstore.client.transport.base import Connection, Rest
+from kvstore.client.transport.base import Connection, DedicatedConnection, Rest
 from kvstore.client.transport.pool import Endpoint
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
@@ -102,6 +102,9 @@ class MemoryExchange:
 
 class MemoryConnection:
     """A client connection to an in-memory server."""
+
+    kept = True
+    awaited_path = ""
 
     def __init__(self, server: MemoryMember, wait: Wait) -> None:
         self._server = server
@@ -222,13 +225,18 @@ class MemoryTransport(Transport):
         self._server = server
 
     @contextlib.asynccontextmanager
-    async def borrow(self, endpoint: Endpoint, seconds: float) -> AsyncIterator[Connection]:
+    async def borrow(
+        self, endpoint: Endpoint, seconds: float, path: str = ""
+    ) -> AsyncIterator[Connection]:
         """Open a connection for one request."""
+        del path
         yield await self.dial(endpoint, seconds)
 
-    async def dial(self, endpoint: Endpoint, seconds: float) -> Connection:
+    async def dial(
+        self, endpoint: Endpoint, seconds: float, patience: float = 0.0
+    ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        del endpoint, seconds
+        del endpoint, seconds, patience
         return MemoryConnection(self._server, _block)
 
     async def pause(self, seconds: float) -> None:
@@ -257,13 +265,18 @@ class AsyncMemoryTransport(AsyncTransport):
         self._server = server
 
     @contextlib.asynccontextmanager
-    async def borrow(self, endpoint: AsyncEndpoint, seconds: float) -> AsyncIterator[Connection]:
+    async def borrow(
+        self, endpoint: AsyncEndpoint, seconds: float, path: str = ""
+    ) -> AsyncIterator[Connection]:
         """Open a connection for one request."""
+        del path
         yield await self.dial(endpoint, seconds)
 
-    async def dial(self, endpoint: AsyncEndpoint, seconds: float) -> Connection:
+    async def dial(
+        self, endpoint: AsyncEndpoint, seconds: float, patience: float = 0.0
+    ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        del endpoint, seconds
+        del endpoint, seconds, patience
         return MemoryConnection(self._server, _suspend)
 
     async def pause(self, seconds: float) -> None:

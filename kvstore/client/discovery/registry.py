@@ -344,7 +344,8 @@ class BaseRegistration(BaseEphemeralKey):
         if not result.ttl:
             self._report_due_at = -math.inf
             return
-        wait = OVERLOADED_REPORT_WAIT if result.overloaded else REPORT_WAIT
+        is_slow = result.overloaded or self._transport.slowness > 1
+        wait = OVERLOADED_REPORT_WAIT if is_slow else REPORT_WAIT
         self._report_due_at = sent + wait * result.ttl
         # A slow report must not undo a later keep-alive.
         if sent + result.ttl * (1 - RESERVE) > self._expires_at:

@@ -8,14 +8,14 @@ from typing import Any, Final
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease
-from kvstore.client.models import Item
+from kvstore.client.models import Item, item_of
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync_bridge import AsyncScope
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import FilterType, PutRequest, RequestOp, WatchCreateRequest, calls
+from kvstore.types import FilterType, PutRequest, RangeRequest, RequestOp, WatchCreateRequest, calls
 
 log = logging.getLogger("kvstore.client")
 
@@ -92,12 +92,12 @@ class BaseEphemeralKey(BaseLease):
     async def _write_if_missing(self) -> int:
         """Write the key if it is missing, and return a revision at which it exists."""
         keys, lease = KeyOperations(self._transport), self._established_lease
-        result = await keys.txn([op.exists(self.key)], [op.get(self.key)], idempotent=True)
-        value = self._restored(result.items[0] if result else await self._missed_version())
-        if not result:
-            put = RequestOp(request_put=PutRequest(self.key.encode(), value, lease))
-            result = await keys.txn([op.missing(self.key)], [put], idempotent=True)
-        return result.revision
+        read = await self._transport.invoke(calls.RANGE, RangeRequest(self.key.encode()))
+        value = self._restored(item_of(read.kvs[0]) if read.kvs else await self._missed_version())
+        if read.kvs:
+            return read.header.revision if read.header is not None else 0
+        put = RequestOp(request_put=PutRequest(self.key.encode(), value, lease))
+        return (await keys.txn([op.missing(self.key)], [put], idempotent=True)).revision
 
     async def _establish(self) -> None:
         is_first = not self.id

@@ -237,11 +237,13 @@ class ReportSender:
         transport = self.transport
         registration = self._heartbeat.registration_of(self)
         renewal = report.renewal = registration.renewal() if registration else None
-        # A frozen member must leave time to try the others before the lease expires. An overloaded
-        # one gets longer: a timeout closes the connection, and a new one waits behind new clients.
-        waits_longer = self._renewal.overloaded and len(transport.endpoints) > 1
+        # A frozen member must leave time to try the others before the lease expires. Overloaded
+        # ones get longer, because sending every report to all of them would keep them overloaded.
+        factor = max(transport.slowness, 2 if self._renewal.overloaded else 1)
+        seconds = self._ttl / 2 * (factor if len(transport.endpoints) > 1 else 1)
         sent = transport.clock()
-        response = await self._request(report, self._ttl if waits_longer else self._ttl / 2)
+        response = await self._request(report, seconds)
+        transport.close_spare_connections()
         self._renewal = response.renewal or t.RenewalResult()
         can_renew = response.renewal if renewal else response.member_stamp
         self._heartbeat.set_active(self, is_active=bool(can_renew))

@@ -14,7 +14,9 @@ from kvstore.client.models import Pages, range_of
 from kvstore.client.settings.document_rules import DocumentRule, read_rules
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
-from kvstore.client.transport.base import Connection, Failover, Rest, headers
+from kvstore.client.transport.base import DedicatedConnection, Failover, Rest, headers
+from kvstore.client.transport.dials import patience_seconds
+from kvstore.client.transport.order import jittered
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import first_event
@@ -25,6 +27,8 @@ from kvstore.types import calls
 WAIT_SECONDS: Final = 10
 SLACK_SECONDS: Final = 4
 """How much longer than its wait a long poll may take before the member counts as frozen."""
+REJECTED_SECONDS: Final = 4
+"""The pause after a member had too many requests for a long poll."""
 PROBE_SECONDS: Final = 30
 """How often to check whether a cluster without views, such as etcd, has been replaced."""
 
@@ -100,8 +104,10 @@ class ViewReader:
         self._status = status
         self._view = ConfigView(0, ())
         self._digest = ""
-        self._connection: Connection | None = None
+        self._connection: DedicatedConnection | None = None
         self._endpoint: Address | None = None
+        self._has_failed = False
+        """Whether the last poll timed out or was rejected, and has left its connection open."""
         self._changed = transport.signal()
         self._closed = False
         self._is_supported = True
@@ -155,11 +161,12 @@ class ViewReader:
         if not self._is_supported:
             await self._watch()
             return None
-        with contextlib.suppress(OSError, KvError):
-            # ``read`` finds another member, refreshes the token, or raises the error.
+        # ``read`` finds another member, refreshes the token, or raises the error.
+        try:
             if (body := await self._poll()) is not None:
                 return await self._accept(json_codec.decode(t.ConfigViewResponse, body))
-        self.disconnect()
+        except OSError, KvError:
+            self.disconnect()
         return None
 
     def _request(self, wait_seconds: int) -> t.ConfigViewRequest:
@@ -171,7 +178,7 @@ class ViewReader:
         # A dedicated connection leaves the pool to the application, and ``close`` can end it.
         transport = self._transport
         token = await transport.obtain_token()
-        if self._endpoint is not None and self._endpoint.is_retired:
+        if not await self._is_reusable():
             self.disconnect()
         connection = self._connection
         if connection is None:
@@ -181,9 +188,37 @@ class ViewReader:
         connection.allow(WAIT_SECONDS + SLACK_SECONDS)
         body = json_codec.encode(self._request(WAIT_SECONDS))
         await connection.send(json_codec.path_of(calls.CONFIG_VIEW), body, headers(token))
-        return await connection.read() if await connection.status() == http.HTTPStatus.OK else None
+        self._has_failed = True
+        try:
+            status = await connection.status()
+        except TimeoutError:
+            if connection.awaited_path:
+                return None
+            raise
+        body = await connection.read()
+        if status == http.HTTPStatus.TOO_MANY_REQUESTS and not self._closed:
+            await self._changed.wait(jittered(REJECTED_SECONDS))
+        self._has_failed = status != http.HTTPStatus.OK
+        return None if self._has_failed else body
 
-    async def _dial(self) -> Connection:
+    async def _is_reusable(self) -> bool:
+        """Return whether the next poll may use the connection, and discard any late response.
+
+        After a failure, it may not if ``read`` has since moved the client to another member.
+        """
+        connection, endpoint = self._connection, self._endpoint
+        if connection is None or endpoint is None or endpoint.is_retired:
+            return False
+        if self._has_failed:
+            if not endpoint.is_one_member or endpoint is not self._transport.order.current[0]:
+                return False
+            if connection.awaited_path:
+                connection.allow(SLACK_SECONDS)
+                await connection.status()
+                await connection.read()
+        return connection.kept
+
+    async def _dial(self) -> DedicatedConnection:
         """Connect to the member that serves the client's calls, or to another if it is stopping.
 
         A stopping member rejects connections, but still serves the open ones. The heartbeats stay
@@ -195,7 +230,9 @@ class ViewReader:
         for endpoint in (first, *others):
             self._endpoint = endpoint
             with contextlib.suppress(ConnectionRefusedError):
-                return await self._transport.dial(endpoint, SLACK_SECONDS)
+                # A member that freezes now is noticed no later than during a poll.
+                patience = patience_seconds(endpoint, WAIT_SECONDS)
+                return await self._transport.dial(endpoint, SLACK_SECONDS, patience)
         raise ConnectionRefusedError("no member accepts connections")
 
     async def _accept(

@@ -56,6 +56,8 @@ class Address:
         """How many times an IP address was abandoned after a failure."""
         self.is_retired = False
         """Whether the client no longer lists it, so that its connections are not kept."""
+        self.is_sole = True
+        """Whether the client lists no other endpoint, so that it may be a load balancer."""
         self.successes = 0
         """The requests that it has served. An increase shows that it is not frozen."""
         self.has_responded = False
@@ -76,6 +78,11 @@ class Address:
         except ValueError:
             return bool(RESOLVER.known(self.host))
         return True
+
+    @property
+    def is_one_member(self) -> bool:
+        """Whether a new connection would only lead to the same member again."""
+        return not self.is_sole and self.count_members() == 1
 
     def is_current(self, ip: str) -> bool:
         """Return whether a connection to this IP address should still be used."""

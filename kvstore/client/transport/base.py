@@ -31,6 +31,7 @@ import msgspec
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.background import is_background
+from kvstore.client.transport.dials import PATIENCE_SECONDS, SPARE_SECONDS
 from kvstore.client.transport.error_text import (
     describe_error,
     is_certificate_alert,
@@ -72,6 +73,8 @@ TIMEOUT_SECONDS: Final = 10.0
 """Exceeds the server's timeout (5 s plus two election timeouts), so the client sees its error."""
 SHARES_MAX: Final = 3
 """The addresses of one name share its time limit, but each gets at least a third."""
+PROMPT_SECONDS: Final = 0.5
+"""A response within this time shows that the members are no longer slow."""
 
 LOG_IN: Final = path_of(calls.AUTHENTICATE)
 WITHOUT_LOG_IN: Final = frozenset(
@@ -124,6 +127,15 @@ class Connection(Protocol):
 
     def close(self) -> None:
         """Close the connection from any thread, failing the operation in progress."""
+
+
+class DedicatedConnection(Connection, Protocol):
+    """A connection whose user decides whether to reuse it."""
+
+    kept: bool
+    """Whether the server keeps the connection open after its last response."""
+    awaited_path: str
+    """The path of the request that was sent, until its response begins."""
 
 
 class Duplex(Protocol):
@@ -208,6 +220,8 @@ class Failover[A: Address](ABC):
         if not endpoints:
             raise ValueError("at least one endpoint is required, such as http://host:port")
         self.endpoints = [kind(url, tls) for url in endpoints]
+        for each in self.endpoints:
+            each.is_sole = len(endpoints) == 1
         self.tls = tls
         secure = [each for each in self.endpoints if each.url.startswith("https://")]
         if secure:
@@ -223,6 +237,14 @@ class Failover[A: Address](ABC):
         self.tracker: ClusterTracker | None = None
         self._backoff = 1
         """The factor for pauses. A refused connection costs a member nothing, and resets it."""
+        self.slowness = 1
+        """The factor for a background request's time at one member.
+
+        It doubles when all members time out, and halves with each prompt response. Sending every
+        request to all of them would keep them slow.
+        """
+        self._busy_at = -math.inf
+        """When a member was last too busy for a request."""
         self._kind = kind
         self._applied: ConnectionSettings | None = None
         """The tracker's settings that ``endpoints``, ``tls`` and ``login`` reflect."""
@@ -250,16 +272,18 @@ class Failover[A: Address](ABC):
         """The caller's shared watch stream at each endpoint."""
 
     @abstractmethod
-    def borrow(self, endpoint: A, seconds: float) -> AbstractAsyncContextManager[Connection]:
-        """Borrow a pooled connection for one request. It is reused if the request succeeds.
+    def borrow(
+        self, endpoint: A, seconds: float, path: str = ""
+    ) -> AbstractAsyncContextManager[Connection]:
+        """Borrow a pooled connection for one request. ``dials.py`` explains when it is reused.
 
         Raises:
             OSError: No connection is available; nothing was sent.
         """
 
     @abstractmethod
-    async def dial(self, endpoint: A, seconds: float) -> Connection:
-        """Open a dedicated connection.
+    async def dial(self, endpoint: A, seconds: float, patience: float = 0.0) -> DedicatedConnection:
+        """Open a dedicated connection, with ``patience`` more seconds for its TLS handshake.
 
         Raises:
             OSError: Connecting failed.
@@ -301,6 +325,21 @@ class Failover[A: Address](ABC):
     @abstractmethod
     def release(self, endpoints: Sequence[A]) -> None:
         """Close these endpoints' idle connections, and forget those that are retired."""
+
+    @abstractmethod
+    def trim(self, endpoint: A, idle_seconds: float, *, is_preferred: bool) -> None:
+        """Close the connections that were idle for this long, and end the dials that nobody awaits.
+
+        The preferred endpoint keeps its dials and one connection.
+        """
+
+    def close_spare_connections(self) -> None:
+        """Keep only one connection. While members are busy, the others may save a handshake."""
+        is_calm = self.slowness == 1 and self.call_clock() >= self._busy_at + PATIENCE_SECONDS
+        idle_seconds = SPARE_SECONDS if is_calm else PATIENCE_SECONDS
+        preferred = self.order.current[0]
+        for each in self.endpoints:
+            self.trim(each, idle_seconds, is_preferred=each is preferred)
 
     # --- Following the cluster ---
 
@@ -346,6 +385,7 @@ class Failover[A: Address](ABC):
         for each in outdated:
             each.is_retired = True
         for each in endpoints:
+            each.is_sole = len(endpoints) == 1
             if each.url.startswith("https://") and each.context is not settings.context:
                 each.context = settings.context
                 outdated.append(each)
@@ -538,19 +578,23 @@ class Failover[A: Address](ABC):
         while True:
             last_error: KvError | None = None
             was_lost = was_busy = stays = False
+            timeouts, slowness = 0, self.slowness if is_background() else 1
             for tried, endpoint in enumerate(order):
-                remaining = deadline - self.call_clock()
+                began = self.call_clock()
+                remaining = deadline - began
                 if remaining <= 0:
                     reasons.setdefault(tried, f"{endpoint.url}: not tried before the timeout")
                     continue
                 successes = endpoint.successes
                 try:
-                    seconds = remaining / (len(order) - tried) if safe else remaining
+                    seconds = remaining / max((len(order) - tried) / slowness if safe else 1, 1)
                     response = await self._attempt(
                         endpoint, path, body, token, seconds, shares_max, deadline, safe=is_read
                     )
                 except KvError as error:
-                    was_busy = was_busy or is_busy(error)
+                    if is_busy(error):
+                        was_busy, self._busy_at = True, self.call_clock()
+                    timeouts += isinstance(error.__cause__, TimeoutError)
                     stays = stays or self._stays_on(endpoint, error, successes)
                     if isinstance(error, UnreachableError):
                         reasons[tried] = error.message
@@ -573,8 +617,10 @@ class Failover[A: Address](ABC):
                     else:
                         raise
                 else:
-                    self._on_success(endpoint, path, token, prefers=not stays)
+                    self._on_success(endpoint, path, token, began, prefers=not stays)
                     return response
+            if timeouts > 1 and last_error in (None, unknown):
+                self.slowness = min(2 * self.slowness, BACKOFF_MAX)
             if only is None:
                 self._backoff = min(2 * self._backoff, BACKOFF_MAX) if was_busy else 1
             self.refresh(after_failure=True)
@@ -591,7 +637,11 @@ class Failover[A: Address](ABC):
                 raise unknown or last_error or self._unreachable([*reasons.values()])
             await self.pause(pause)
 
-    def _on_success(self, endpoint: A, path: str, token: str, *, prefers: bool) -> None:
+    def _on_success(
+        self, endpoint: A, path: str, token: str, began: float, *, prefers: bool
+    ) -> None:
+        if self.slowness > 1 and self.call_clock() - began < PROMPT_SECONDS:
+            self.slowness //= 2
         endpoint.successes += 1
         self._backoff = 1
         if prefers:
@@ -627,7 +677,7 @@ class Failover[A: Address](ABC):
         if not safe or path == path_of(calls.CHANGE):
             fields.update(attribution_headers())
         try:
-            async with self.borrow(endpoint, seconds) as connection:
+            async with self.borrow(endpoint, seconds, path) as connection:
                 now = self.call_clock()
                 if is_background():
                     # The member has just responded, and the next one would cost another handshake.

@@ -23,6 +23,8 @@ class HttpConnection(ABC):
     Attributes:
         kept: Whether the server keeps the connection open after this response.
         ip: The server's IP address.
+        awaited_path: The path of the request that was sent, until its response begins.
+        idle_since: When it was last returned to a pool.
     """
 
     def __init__(self, host: str) -> None:
@@ -38,6 +40,8 @@ class HttpConnection(ABC):
         """The bytes remaining in the body or chunk, or None to read until end of stream."""
         self.kept = True
         self.ip = ""
+        self.awaited_path = ""
+        self.idle_since = 0.0
 
     @abstractmethod
     async def _send(self, data: bytes) -> None:
@@ -62,6 +66,7 @@ class HttpConnection(ABC):
         async with self._step():
             # A single write takes one system call, and one packet if the request is small.
             await self._send("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
+        self.awaited_path = path
 
     async def status(self) -> int:
         """Read the response head and return the status code."""
@@ -74,6 +79,16 @@ class HttpConnection(ABC):
             self.kept = version == b"HTTP/1.1" and not closes
             self.kept = self.kept and (self._is_chunked or length is not None)
             return status
+
+    async def skip_response(self, seconds: float) -> bool:
+        """Read and discard a late response, and return whether the connection can be reused."""
+        self.allow(seconds)
+        try:
+            await self.status()
+            await self.read()
+        except OSError:
+            return False
+        return self.kept
 
     async def final_head(self, request: bytes) -> tuple[int, dict[bytes, bytes]]:
         """Send an encoded request, and return the final status and headers, ignoring the body."""
@@ -88,6 +103,7 @@ class HttpConnection(ABC):
     async def _head(self) -> tuple[bytes, int, dict[bytes, bytes]]:
         """Read the version, the status and the headers by lowercase name."""
         parts = (await self._head_line()).split(None, 2)
+        self.awaited_path = ""
         if len(parts) < 2 or not parts[0].startswith(b"HTTP/") or not parts[1].isdigit():
             raise ValueError("the response is not HTTP")
         fields: dict[bytes, bytes] = {}

@@ -11,7 +11,7 @@ from weakref import WeakSet
 
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.background import mark_background
-from kvstore.client.transport.base import Connection, Failover, Rest, headers
+from kvstore.client.transport.base import Connection, DedicatedConnection, Failover, Rest, headers
 from kvstore.client.transport.duplex import BlockingDuplex, BlockingSignal
 from kvstore.client.transport.order import PAUSE_SECONDS_MAX
 from kvstore.client.transport.pool import Endpoint
@@ -72,6 +72,10 @@ class Transport(Failover[Endpoint]):
             if endpoint.is_retired:
                 self._streams.pop(endpoint, None)
 
+    def trim(self, endpoint: Endpoint, idle_seconds: float, *, is_preferred: bool) -> None:
+        """Close an endpoint's spare connections."""
+        endpoint.trim(idle_seconds, is_preferred=is_preferred)
+
     def refresh(self, *, after_failure: bool = False) -> None:
         """Apply any change of the tracker's settings."""
         # A change closes connections, which must not be those of a parent process.
@@ -87,15 +91,19 @@ class Transport(Failover[Endpoint]):
             self._streams.popitem()[1].forget()
 
     @contextlib.asynccontextmanager
-    async def borrow(self, endpoint: Endpoint, seconds: float) -> AsyncIterator[Connection]:
+    async def borrow(
+        self, endpoint: Endpoint, seconds: float, path: str = ""
+    ) -> AsyncIterator[Connection]:
         """Borrow a pooled connection for one request."""
         detect_fork()
-        with endpoint.borrow(seconds) as connection:
+        with endpoint.borrow(seconds, path) as connection:
             yield connection
 
-    async def dial(self, endpoint: Endpoint, seconds: float) -> Connection:
+    async def dial(
+        self, endpoint: Endpoint, seconds: float, patience: float = 0.0
+    ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        return endpoint.reconnect(seconds)
+        return endpoint.reconnect(seconds, patience)
 
     async def dial_duplex(self, endpoint: Endpoint, seconds: float) -> BlockingDuplex:
         """Open a duplex connection."""

@@ -182,8 +182,8 @@ class Intake:
 
     def forget_served(self) -> None:
         """Reset ``addresses`` to the work that still waits, which may yet cause an overload."""
-        queues = (*self._queues, self._unopened)
-        self.addresses = Counter(address for queue in queues for _, _, address in queue)
+        self.addresses = Counter(address for queue in self._queues for _, _, address in queue)
+        self.addresses.update(each.address for each in self._unopened)
 
     # --- Arrivals ---------------------------------------------------------------------------------
 

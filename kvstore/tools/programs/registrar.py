@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from kvstore.client import Client
+from kvstore.client.transport.background import mark_background
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
@@ -218,6 +219,7 @@ class Registrar:
             period.deregistered.wait((drain_seconds or 0) + DEREGISTER_SECONDS)
 
     def _hold(self, period: _Period) -> None:
+        mark_background()
         while not period.ended.is_set():
             try:
                 self._settle_address()

@@ -45,7 +45,7 @@ class Script:
     def on(self, url, *steps):
         self.connections[url].append(list(steps))
 
-    def connect(self, endpoint, seconds):
+    def connect(self, endpoint, *_):
         if not self.connections[endpoint.url]:
             raise ConnectionRefusedError(111, "Connection refused")
         steps = self.connections[endpoint.url].popleft()
@@ -149,7 +149,7 @@ def stream():
 async def new_store(request, script, monkeypatch):
     """Return a factory for awaitable sync or asyncio stores at the endpoints A and B."""
 
-    async def reconnect(transport, endpoint, seconds):
+    async def reconnect(transport, endpoint, seconds, patience=0.0):
         near = script.connect(endpoint, seconds).socket
         reader, writer = await asyncio.open_connection(sock=near)
         return AsyncConnection(reader, writer, endpoint.host)

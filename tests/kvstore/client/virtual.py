@@ -27,7 +27,9 @@ class VirtualTransport(AsyncTransport):
         urls = [f"http://{name_of(host)}:2379" for host in hosts]
         super().__init__(urls, 10.0, clock=asyncio.get_running_loop().time)
 
-    async def reconnect(self, endpoint: AsyncEndpoint, seconds: float) -> AsyncConnection:
+    async def reconnect(
+        self, endpoint: AsyncEndpoint, seconds: float, patience: float = 0.0
+    ) -> AsyncConnection:
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader()
         host = endpoint.host

@@ -16,16 +16,20 @@ from kvstore.client import AsyncStore
 from kvstore.client.discovery import registry
 from kvstore.client.discovery.probe import ProbeResult
 from kvstore.client.settings.config_feed import ConfigFeed
+from kvstore.client.settings.config_view import SLACK_SECONDS, WAIT_SECONDS
 from kvstore.client.transport import tracker
+from kvstore.client.transport.dials import PATIENCE_SECONDS
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rest.services import RestServices
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.system_access import SystemAccess
+from kvstore.shared.http.server_connection import ServerConnection
 from kvstore.types.service_drain import draining, mark_draining
 from tests.kvstore.client.virtual import VirtualConnection, serve_all, store
 from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
 from tests.support.host import Host
+from tests.support.memory_tcp import MemoryTransport
 from tests.support.scenario import run_scenario, scenario
 
 KEY = b"services/web/a"
@@ -208,6 +212,89 @@ async def test_instance_keeps_its_connection_to_an_overloaded_member(cluster: Cl
             await asyncio.sleep(3)
 
 
+def client_connections(cluster: Cluster) -> list[MemoryTransport]:
+    """Return the instance's end of every connection that it has ever opened."""
+    return [near for near, _ in cluster.wire.connections if not near.member]
+
+
+def count_open(cluster: Cluster) -> int:
+    return sum(not each.is_closing() for each in client_connections(cluster))
+
+
+@scenario()
+async def test_frozen_member_is_left_in_time_and_two_connections_remain(cluster: Cluster) -> None:
+    async with running(cluster, may_be_worker=False) as instance:
+        transport = instance.db.transport
+        frozen = transport.ordered_endpoints()[0]
+        await instance.feed.next()
+        assert count_open(cluster) == 2
+        instance.member.pause(60)
+        await instance.leader.put(b"shop/a", b"1")
+        change = asyncio.create_task(instance.feed.next(WAIT_SECONDS + SLACK_SECONDS + 0.2))
+        await asyncio.sleep(BEAT_SECONDS + 10 / 2 / 3)
+        assert transport.ordered_endpoints()[0] is not frozen
+        assert await change
+        await asyncio.sleep(PATIENCE_SECONDS)
+        assert count_open(cluster) == 2
+        instance.on_lost.assert_not_called()
+        await asyncio.sleep(20)
+
+
+@pytest.mark.parametrize(("delay_seconds", "requests_max", "dials_max"), [(2.5, 24, 0), (5, 36, 1)])
+def test_slow_members_get_no_storm_of_retries_or_dials(
+    delay_seconds: float, requests_max: int, dials_max: int
+) -> None:
+    read = ServerConnection.read
+
+    def read_late(*arguments: Any) -> None:
+        asyncio.get_running_loop().call_later(delay_seconds, read, *arguments)
+
+    async def work(cluster: Cluster) -> None:
+        async with running(cluster, may_be_worker=False) as instance:
+            lease = instance.record.lease
+            with mock.patch.object(ServerConnection, "read", read_late):
+                await asyncio.sleep(PATIENCE_SECONDS)
+                opened = len(client_connections(cluster))
+                assert (await messages(60)).total() <= requests_max
+                assert len(client_connections(cluster)) <= opened + dials_max
+            await asyncio.sleep(PATIENCE_SECONDS + 15)
+            assert count_open(cluster) == 2
+            assert instance.record.lease == lease
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize("fault", ["slow", "too many requests"])
+def test_poll_keeps_its_connection_to_a_busy_member(fault: str) -> None:
+    status = VirtualConnection.status
+
+    async def busy_status(self: VirtualConnection) -> int:
+        if self is not polled[0]:
+            return await status(self)
+        if fault == "slow" and not polled[1:]:
+            polled.append(self)
+            await asyncio.sleep(WAIT_SECONDS + SLACK_SECONDS)
+            raise TimeoutError
+        code = await status(self)
+        return code if fault == "slow" else 429
+
+    polled: list[Any] = []
+
+    async def work(cluster: Cluster) -> None:
+        async with running(cluster, may_be_worker=False) as instance:
+            reader: Any = instance.feed._reader
+            polled.append(reader._connection)
+            await instance.feed.next()
+            with mock.patch.object(VirtualConnection, "status", busy_status):
+                await asyncio.sleep(40)
+            await asyncio.sleep(2 * WAIT_SECONDS)
+            assert reader._connection is polled[0]
+            await instance.leader.put(b"shop/a", b"1")
+            assert await instance.feed.next(0.1)
+
+    run_scenario(work, 1)
+
+
 @scenario()
 async def test_lease_that_the_cluster_has_kept_is_not_replaced(cluster: Cluster) -> None:
     async with running(cluster) as instance:
@@ -229,10 +316,10 @@ async def test_only_the_poll_leaves_a_member_that_accepts_no_new_connections(
         transport, reader = instance.db.transport, instance.feed._reader
         stopping, dial = transport.ordered_endpoints()[0], transport.dial
 
-        async def dial_others(endpoint: Any, seconds: float) -> Any:
+        async def dial_others(endpoint: Any, *limits: float) -> Any:
             if endpoint is stopping:
                 raise ConnectionRefusedError
-            return await dial(endpoint, seconds)
+            return await dial(endpoint, *limits)
 
         with mock.patch.object(transport, "dial", side_effect=dial_others) as attempts:
             assert reader is not None

@@ -47,9 +47,9 @@ class SlowTransport(AsyncTransport):
         self.dialed: list[str] = []
         self.opened = 0
 
-    async def reconnect(self, endpoint: Any, seconds: float) -> Any:
+    async def reconnect(self, endpoint: Any, seconds: float, patience: float = 0.0) -> Any:
         self.dialed.append(endpoint.url)
-        async with asyncio.timeout(seconds):
+        async with asyncio.timeout(seconds + patience):
             await asyncio.sleep(self._dial_seconds)
         self.opened += 1
         return mock.Mock(AsyncConnection, ip="", kept=True)
@@ -134,7 +134,7 @@ def test_late_connection_gets_time_for_its_request_within_the_timeout():
 @as_background
 def test_blocking_requests_share_a_dial_that_outlasts_them(monkeypatch, is_closed):
     endpoint, may_open, connection = Endpoint(URLS[0]), threading.Event(), mock.Mock(ip="")
-    dial = mock.Mock(side_effect=lambda _: may_open.wait(60) and connection)
+    dial = mock.Mock(side_effect=lambda *_: may_open.wait(60) and connection)
     monkeypatch.setattr(endpoint, "reconnect", dial)
     monkeypatch.setattr(dials, "CONNECT_SECONDS", 60)
     for _ in range(3):
@@ -156,7 +156,7 @@ def test_request_dials_directly_if_no_thread_can_start(monkeypatch):
     endpoint, dial = Endpoint(URLS[0]), mock.Mock()
     monkeypatch.setattr(endpoint, "reconnect", dial)
     with mock.patch("threading.Thread.start", side_effect=RuntimeError), endpoint.borrow(0.5):
-        dial.assert_called_once_with(0.5)
+        dial.assert_called_once_with(0.5, 0.0, mock.ANY)
 
 
 def test_unused_tls_connection_is_idle_despite_its_session_tickets():
@@ -237,7 +237,7 @@ class BrokenTransport(SlowTransport):
         super().__init__(urls, 0.03, call_seconds=0.03)
         self._error, self._seconds, self._count = error, seconds, count
 
-    async def reconnect(self, endpoint: Any, seconds: float) -> Any:
+    async def reconnect(self, endpoint: Any, seconds: float, patience: float = 0.0) -> Any:
         if endpoint.url != URLS[0] or not self._count:
             return await super().reconnect(endpoint, seconds)
         self._count -= 1
