@@ -18,7 +18,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Container
 from enum import IntEnum
 from functools import partial
-from math import ceil, inf
+from math import inf
 from typing import Final, Protocol
 
 from kvstore.shared.http.open_queue import NEWEST_FIRST_SECONDS, Open, OpenQueue, Unopened
@@ -39,10 +39,12 @@ Work outside the passes, such as responding to thousands of long polls, can take
 iteration. Their share of a pass is then too short for the renewals that arrive.
 """
 OPENS_PER_PASS: Final = 8
-"""Opening a connection costs time only in later iterations, so it is counted instead of timed."""
+"""A new connection costs most of its time in later iterations, so opens are also counted."""
 OVERLOAD_OPENS_PER_SECOND: Final = 100
 HANDSHAKES_WAITING_MAX: Final = 16
 """Behind this many TLS handshakes, a connection stays unopened, which costs less if it is left."""
+ITERATION_SHARE: Final = 0.15
+"""Calls, handshakes and opens may each use this part of a loop iteration, however busy it is."""
 ITERATION_SECONDS_MAX: Final = 0.1
 """A longer loop iteration counts as this long, so that a pause does not cause a long pass."""
 DEPARTED_SECONDS: Final = 0.25
@@ -71,9 +73,9 @@ class Priority(IntEnum):
 
 _SHARES: Final = (
     (Priority.RENEWAL, 0.6, 0.0),
-    (Priority.CALL, 0.3, 0.15),
+    (Priority.CALL, 0.3, ITERATION_SHARE),
     (Priority.CLOSE, 0.05, 0.0),
-    (Priority.HANDSHAKE, 0.05, 0.15),
+    (Priority.HANDSHAKE, 0.05, ITERATION_SHARE),
 )
 """Each kind's part of a pass, and its minimum part of a whole loop iteration.
 
@@ -306,7 +308,7 @@ class Intake:
         self._pass_began, self._pass_end = began, began + PASS_SECONDS
         renewals, calls, _, _ = self._queues
         if self._inputs and _waited(now, renewals, calls) >= OVERLOAD_SECONDS:
-            self._opens_left = ceil(iteration_seconds * OVERLOAD_OPENS_PER_SECOND)
+            self._opens_left = max(round(iteration_seconds * OVERLOAD_OPENS_PER_SECOND), 1)
         else:
             self._opens_left = OPENS_PER_PASS
         self._loop.call_soon(self._next_pass)
@@ -340,8 +342,11 @@ class Intake:
                 self._serve(priority, now)
                 if self._clock() >= end:
                     break
+        end = max(until, self._clock() + ITERATION_SHARE * iteration_seconds)
         while self._may_open() and (connection := self._unopened.take(now)) is not None:
             _isolated(partial(self._open, connection))
+            if self._clock() >= end:
+                break
 
     def _serve(self, priority: Priority, now: float) -> None:
         queue = self._queues[priority]

@@ -120,6 +120,8 @@ async def test_write_whose_deadline_passes_before_it_is_read_is_not_proposed(clu
     async with charged(cluster) as costs:
         leader = await cluster.wait_leader()
         channels = await asyncio.gather(*flood(leader, 150))
+        intake = leader.node.replication.overload.intake
+        await cluster.wait(lambda: not intake.delay_seconds(cluster.loop.now), 10.0)
         costs.read = 0.02
         began, successes = cluster.loop.now, []
 

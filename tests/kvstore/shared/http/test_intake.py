@@ -257,7 +257,7 @@ async def test_overload_slows_new_connections_only_while_it_lasts(server):
     for _ in range(5000):
         server.open(b"open")
     await asyncio.sleep(1)
-    assert 1 <= server.done.count(b"open") / OVERLOAD_OPENS_PER_SECOND <= 2
+    assert server.done.count(b"open") == pytest.approx(OVERLOAD_OPENS_PER_SECOND, rel=0.15)
     await asyncio.sleep(1.1)
     assert server.done.count(b"open") == 5000
 
