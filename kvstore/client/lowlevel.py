@@ -11,6 +11,7 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
 
 from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import checked, has_message, is_emergency
+from kvstore.client.transport.background import mark_background
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.order import BACKOFF_MAX, EndpointOrder, jittered
@@ -51,5 +52,6 @@ __all__ = [
     "is_unknown_call",
     "jittered",
     "keep_alive",
+    "mark_background",
     "run",
 ]

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from kvstore.client import Client
-from kvstore.client.transport.background import mark_background
+from kvstore.client.lowlevel import mark_background
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
