@@ -2,9 +2,10 @@
 
 Deadlines and trace IDs are new in every call, so no cache helps with them. The hpack library's
 state machine takes half a byte at a time; two of its steps are combined here, which is four times
-as fast. A state's row is built when it is first reached, and all rows together take under 3 MB.
+as fast. A state's row is built when it is first reached, and all rows together take about 2 MB.
 """
 
+from array import array
 from typing import Final
 
 from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
@@ -12,10 +13,13 @@ from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_F
 _FAILED: Final = len(HUFFMAN_TABLE) // 16
 """The state after an invalid code, which is never left. The library's states are those below it."""
 
-type _Row = tuple[list[bytes], list[int]]
-"""The decoded text and the next state, for each byte."""
+type _Row = tuple[tuple[bytes, ...], array[int]]
+"""The decoded text and the next state, for each byte. Cache misses dominate, so it is compact."""
 
-_rows: Final[list[_Row | None]] = [*[None] * _FAILED, ([b""] * 256, [_FAILED] * 256)]
+_rows: Final[list[_Row | None]] = [None] * _FAILED
+_rows.append(((b"",) * 256, array("H", [_FAILED] * 256)))
+_texts: Final[dict[bytes, bytes]] = {}
+"""One object for each text, which all rows share."""
 _final_states: Final = {0}
 """The states in which a string may end, among those that the rows lead to."""
 
@@ -38,15 +42,16 @@ def decode_huffman(string: bytes) -> bytes:
 
 
 def _build_row(state: int) -> _Row:
-    texts, states = [], []
+    texts, states = [], array("H")
     for middle, first_flags, first in HUFFMAN_TABLE[state * 16 : state * 16 + 16]:
         start = _text(first_flags, first)
         for end, flags, second in HUFFMAN_TABLE[middle * 16 : middle * 16 + 16]:
-            texts.append(start + _text(flags, second))
+            text = start + _text(flags, second)
+            texts.append(_texts.setdefault(text, text))
             states.append(_FAILED if (first_flags | flags) & HUFFMAN_FAIL else end)
             if flags & HUFFMAN_COMPLETE:
                 _final_states.add(end)
-    row = _rows[state] = texts, states
+    row = _rows[state] = tuple(texts), states
     return row
 
 

@@ -188,6 +188,14 @@ async def test_too_many_streams_is_an_error_before_anything_is_sent():
     assert exchange.messages == []
 
 
+def test_event_cache_is_bounded_in_bytes():
+    shared = SharedEvents(lambda _: bytes(100), bytes_max=250)
+    events = [Event(EventType.PUT, KeyValue(b"k", 1, number, 1)) for number in range(10)]
+    for event in events:
+        assert shared.encode(event) is shared.encode(event)
+        assert len(shared._encoded) <= 2
+
+
 def test_event_cache_is_transparent_and_bounded(monkeypatch):
     monkeypatch.setattr("kvstore.member.api.event_cache.EVENTS_MAX", 3)
     shared = SharedEvents(encode_event)
