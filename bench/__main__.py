@@ -23,8 +23,8 @@ HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul",
-    "rest_fleet": "shared changes and a rolling restart under 10,000 REST clients",
-    "run_fleet": "a shared change and a rolling restart under 3,000 instances of kvstore run",
+    "rest_fleet": "a shared change and a rolling restart under 10,000 REST clients",
+    "run_fleet": "changes, restarts, a pause and an overload under 5,000 instances of kvstore run",
     "peers": "synced writes and reads beside etcd, ZooKeeper and NATS, with their Go clients",
     "calls": "CPU time of small gRPC calls beside the previous release and etcd",
     "kubernetes": "Kubernetes' load beside the previous release and etcd",

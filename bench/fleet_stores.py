@@ -2,12 +2,15 @@
 
 import base64
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from bench.http_api import HttpApi
 from bench.rest_load import V3Cluster, prefix_range
 from bench.systems import System
+from kvstore.client import Store, Tls, connect
 
+CLIENTS_PER_SERVICE: Final = 30
 BASE: Final = "config/base/"
 LAYER: Final = {
     f"section{part}": {f"option{number}": f"value {part}-{number}" for number in range(10)}
@@ -19,6 +22,7 @@ class KvstoreData:
     """Documents, and service tokens."""
 
     def __init__(self, system: System) -> None:
+        self._urls = system.urls
         self._api = _with_authentication(system)
         # A login's token could expire during the run.
         self._api = self._api._replace(token=self._token("admin", "root"))
@@ -35,6 +39,14 @@ class KvstoreData:
     def registrations(self) -> set[tuple[str, str]]:
         """Return each registration's key, and the revision that created it."""
         return _registrations(self._api)
+
+    def has_key(self, key: str) -> bool:
+        """Return whether a key exists."""
+        return "kvs" in self._api.call("POST", "/v3/kv/range", key=_base64(key), keys_only=True)
+
+    def operator(self) -> Store:
+        """Return a new client with root's token, which has no connection yet."""
+        return connect(self._urls, token=self._api.token, tls=Tls(ca_file=self._api.ca_file))
 
     def _token(self, name: str, role: str) -> str:
         return str(self._api.call("POST", "/v1/tokens", name=name, roles=[role])["token"])
@@ -68,6 +80,20 @@ class EtcdData:
 
 
 FleetData = KvstoreData | EtcdData
+
+
+def add_services(data: FleetData, clients: int, base_dir: Path) -> None:
+    """Store the layers of a fleet's services, and write their tokens to the file ``tokens``."""
+    names = [f"s{number}" for number in range(clients // CLIENTS_PER_SERVICE)]
+    data.write(BASE, {"version": 0, "base": LAYER})
+    for name in names:
+        data.write(f"config/{name}/", LAYER)
+    (base_dir / "tokens").write_text("\n".join(map(data.add_service, names)))
+
+
+def cluster_flags(system: System, base_dir: Path) -> list[str]:
+    """Return the flags with which a generator reaches a cluster, after ``add_services``."""
+    return [f"-urls={','.join(system.urls)}", f"-ca={system.ca_file}", f"-tokens={base_dir}/tokens"]
 
 
 def _with_authentication(system: System) -> HttpApi:

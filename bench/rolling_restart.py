@@ -10,8 +10,12 @@ STOP_SECONDS_MAX: Final = 30.0
 PAUSE_SECONDS: Final = 2.0
 
 
-def restart_node(system: System, position: int) -> float:
-    """Restart a node, and return how long it took to stop."""
+def restart_all(system: System) -> float:
+    """Restart the nodes in turn, and return the longest time that one took to stop."""
+    return max(_restart(system, position) for position in range(len(system.urls)))
+
+
+def _restart(system: System, position: int) -> float:
     began = time.monotonic()
     system.stop_node(position, STOP_SECONDS_MAX)
     seconds = time.monotonic() - began

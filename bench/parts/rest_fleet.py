@@ -1,49 +1,52 @@
-"""One shared configuration change for a fleet with TLS and tokens, in kvstore and etcd.
+"""A shared change and a rolling restart for a fleet with TLS and tokens, in kvstore and etcd.
 
 The clients are in ``bench/kubernetes/restfleet``.
 """
 
 import contextlib
-import json
-import os
-import subprocess
 import time
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench import go, load, rolling_restart
+from bench import go, rolling_restart
 from bench.figures import BenchError, Goal, Section, Table
-from bench.fleet_stores import BASE, LAYER, EtcdData, FleetData, KvstoreData
-from bench.growth import POLL_SECONDS, raise_file_limit, running, seconds_until, section
+from bench.fleet_processes import CLIENTS_PER_PROCESS, Fleet, busy_cores
+from bench.fleet_stores import (
+    BASE,
+    CLIENTS_PER_SERVICE,
+    EtcdData,
+    FleetData,
+    KvstoreData,
+    add_services,
+    cluster_flags,
+)
+from bench.growth import POLL_SECONDS, running, section
 from bench.parts import Options, say
 from bench.processes import memory
 from bench.systems import System, etcd, free_first_port, ours, write_certificates
 
 PROGRAM: Final = go.PROGRAMS / "rest-fleet"
 CLIENTS_QUICK: Final = 60
-CLIENTS_PER_SERVICE: Final = 30
-CLIENTS_PER_PROCESS: Final = 5_000
-"""Each client may connect to every member, and a process has a limit on open files."""
-CHANGES: Final = 3
 CHANGE_PAUSE_SECONDS: Final = 6.0
+"""A change has ended once no request has failed for this long, which exceeds their timeout."""
+RESTARTS_MAX: Final = 3
+RESTARTED_CLIENTS_GOAL: Final = 5_000
 CHANGE_SECONDS_GOAL: Final = 10.0
 WAIT_SECONDS_MAX: Final = 100.0
 
 TEXT: Final = f"""\
 Each client has its own TLS connections, follows a shared layer and its service's layer of 50 keys
 each, and renews a registration with a TTL of 30 s. A service has {CLIENTS_PER_SERVICE} clients and
-one token. One shared value changes {CHANGES} times, each time after {CHANGE_PAUSE_SECONDS:.0f} s
-without a failed request. Three servers share the cores with the clients.
+one token. One shared value changes. Three servers share the cores with the clients.
 
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.
 - `clientv3` has two watches and a lease, and gets only the changed key.
 
-If a fleet loses registrations in a rolling restart, a smaller one follows. Each row is one run.
-A generator collects garbage only at 4 GiB, because that would delay all of its clients together."""
+The members then restart in turn under the reporting clients. If registrations expire,
+{CLIENTS_PER_PROCESS:,} clients leave, and the restart is repeated. Each row is one run."""
 
 
 class Workload(NamedTuple):
@@ -61,10 +64,15 @@ WORKLOADS: Final = (
     Workload("etcd", "clientv3", 10_000),
     Workload("kvstore", "report", 10_000, restarts=True),
 )
-SMALLER: Final = Workload("kvstore", "report", 9_500)
-"""Runs only if requests of the last fleet failed."""
-RESTARTED_SIZES: Final = (5_000, 3_000)
-"""These follow until a fleet keeps its registrations through a rolling restart."""
+
+
+class Restart(NamedTuple):
+    """A rolling restart. ``expired`` is None if the fleet did not recover."""
+
+    clients: int
+    expired: int | None
+    failures: int
+    longest_stop_seconds: float
 
 
 class Run(NamedTuple):
@@ -74,11 +82,9 @@ class Run(NamedTuple):
     version: str
     cores: float
     client_bytes: float
-    slowest_change_seconds: float
-    failures: int
-    failing_seconds: float
-    expired: int
-    longest_stop_seconds: float
+    change: Change
+    expired: int | None
+    restarts: Sequence[Restart] = ()
 
 
 class Change(NamedTuple):
@@ -86,42 +92,7 @@ class Change(NamedTuple):
 
     delivery_seconds: float
     failing_seconds: float
-
-
-class Fleet:
-    """The running generators."""
-
-    def __init__(self, processes: Sequence[subprocess.Popen[str]], clients: int) -> None:
-        self._processes = processes
-        self._clients = clients
-
-    def count(self, event: str, command: str = "") -> int:
-        """Send a command, and return how often an event has occurred in all clients."""
-        totals = Counter[str]()
-        for process in self._processes:
-            assert process.stdout is not None, "it is a pipe"
-            with contextlib.suppress(BrokenPipeError):
-                print(command, file=process.stdin, flush=True)
-            line = process.stdout.readline()
-            if not line:
-                raise BenchError(f"the fleet generator exited with code {process.wait()}")
-            totals.update(json.loads(line))
-        return totals[event]
-
-    def has_all(self, event: str) -> bool:
-        """Whether an event has occurred in every client."""
-        return self.count(event) >= self._clients
-
-    def wait_for(self, event: str) -> bool:
-        """Wait until an event has occurred in every client, and return whether it has."""
-        return seconds_until(lambda: self.has_all(event), WAIT_SECONDS_MAX) is not None
-
-    def start(self) -> None:
-        """Start the loops once all clients have loaded. Raises ``BenchError`` if some fail."""
-        self.wait_for("loaded")
-        self.count("loaded", "start")
-        if not self.wait_for("registered"):
-            raise BenchError(f"only {self.count('registered'):,} clients registered in time")
+    failures: int
 
 
 def measure(options: Options, base_dir: Path) -> Section:
@@ -133,57 +104,57 @@ def measure(options: Options, base_dir: Path) -> Section:
     go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
     quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
     runs = [run(base_dir, workload) for workload in ([quick] if options.quick else WORKLOADS)]
-    restarted = runs[-1]
-    if restarted.failures and not options.quick:
-        runs.append(run(base_dir, SMALLER))
-    for clients in () if options.quick else RESTARTED_SIZES:
-        if restarted.expired:
-            restarted = run(base_dir, restarted.workload._replace(clients=clients))
-            runs.append(restarted)
     versions = [each.version for each in runs]
-    return section("rest_fleet", "A REST fleet", TEXT, versions, [table(runs)], goals(runs))
+    tables = [change_table(runs), restart_table(runs)]
+    return section("rest_fleet", "A REST fleet", TEXT, versions, tables, goals(runs))
 
 
 def run(base_dir: Path, workload: Workload) -> Run:
     """Take a new cluster and its fleet through all steps."""
     say(f"REST fleet: {workload.system}: {workload.loop}: {workload.clients:,} clients")
-    raise_file_limit(3 * min(workload.clients, CLIENTS_PER_PROCESS) + 4_000)
     with _cluster(workload.system, base_dir) as (system, data):
         add_services(data, workload.clients, base_dir)
         empty_bytes = _resident_bytes(system.pids)
-        with _started(system.urls, workload, base_dir) as fleet:
-            fleet.start()
+        with _started(system, workload, base_dir) as fleet:
             at_start = data.registrations()
             cores = busy_cores(system.pids, workload.ttl_seconds / 3)
-            changes = [_change(data, fleet, each + 1) for each in range(CHANGES)]
+            change = _change(data, fleet)
             client_bytes = (_resident_bytes(system.pids) - empty_bytes) / workload.clients
-            failures, stops = fleet.count("failures"), [0.0]
-            if workload.restarts:
-                stops = [rolling_restart.restart_node(system, n) for n in range(len(system.urls))]
-            if failures or workload.restarts:
-                # A missed renewal shows only when the TTL ends.
-                time.sleep(workload.ttl_seconds + 2)
-            expired = workload.clients - len(at_start & data.registrations())
-    return Run(
-        workload,
-        system.version,
-        cores,
-        client_bytes,
-        slowest_change_seconds=max(each.delivery_seconds for each in changes),
-        failures=failures,
-        failing_seconds=max(each.failing_seconds for each in changes),
-        expired=expired,
-        longest_stop_seconds=max(stops),
-    )
+            has_settled = not change.failures or _recovers(fleet, workload)
+            expired = len(at_start - data.registrations()) if has_settled else None
+            restarts = (
+                restart_until_held(system, data, fleet, workload) if workload.restarts else []
+            )
+    return Run(workload, system.version, cores, client_bytes, change, expired, restarts)
 
 
-def add_services(data: FleetData, clients: int, base_dir: Path) -> None:
-    """Store the layers of a fleet's services, and write their tokens to the file ``tokens``."""
-    names = [f"s{number}" for number in range(clients // CLIENTS_PER_SERVICE)]
-    data.write(BASE, {"version": 0, "base": LAYER})
-    for name in names:
-        data.write(f"config/{name}/", LAYER)
-    (base_dir / "tokens").write_text("\n".join(map(data.add_service, names)))
+def restart_until_held(
+    system: System, data: FleetData, fleet: Fleet, workload: Workload
+) -> list[Restart]:
+    """Restart the members under an ever smaller fleet, until it keeps its registrations."""
+    restarts = [_restart(system, data, fleet, workload)]
+    while restarts[-1].expired != 0 and len(restarts) < RESTARTS_MAX:
+        fleet.shrink(fleet.clients - CLIENTS_PER_PROCESS)
+        if not fleet.clients or not _recovers(fleet, workload):
+            break
+        restarts.append(_restart(system, data, fleet, workload))
+    return restarts
+
+
+def _restart(system: System, data: FleetData, fleet: Fleet, workload: Workload) -> Restart:
+    before, failures = data.registrations(), fleet.counters()["failures"]
+    stop_seconds = rolling_restart.restart_all(system)
+    expired = None
+    if _recovers(fleet, workload):
+        # The listing may still have had clients that have left the fleet.
+        expired = max(fleet.clients - len(before & data.registrations()), 0)
+    result = Restart(fleet.clients, expired, fleet.counters()["failures"] - failures, stop_seconds)
+    say(f"{result}")
+    return result
+
+
+def _recovers(fleet: Fleet, workload: Workload) -> bool:
+    return fleet.seconds_until_renewed(workload.ttl_seconds, 2 * workload.ttl_seconds) is not None
 
 
 @contextlib.contextmanager
@@ -199,67 +170,48 @@ def _cluster(name: str, base_dir: Path) -> Iterator[tuple[System, FleetData]]:
 
 
 @contextlib.contextmanager
-def _started(urls: Sequence[str], workload: Workload, base_dir: Path) -> Iterator[Fleet]:
+def _started(system: System, workload: Workload, base_dir: Path) -> Iterator[Fleet]:
+    """Start the loops once all clients have loaded. Raises ``BenchError`` if some fail."""
     command = [
         *(str(PROGRAM), f"-loop={workload.loop}", f"-ttl={workload.ttl_seconds}s"),
-        *(f"-urls={','.join(urls)}", f"-ca={base_dir}/ca.pem", f"-tokens={base_dir}/tokens"),
+        *cluster_flags(system, base_dir),
         # A multiple of the renewal interval spreads the renewals evenly.
         f"-ramp={workload.ttl_seconds}s",
     ]
-    # Leave the servers as much CPU time as possible.
-    environment = os.environ | {"GOGC": "off", "GOMEMLIMIT": "4GiB", "GOMAXPROCS": "1"}
-    with contextlib.ExitStack() as stack:
-        processes = []
-        for first in range(0, workload.clients, CLIENTS_PER_PROCESS):
-            share = [f"-first={first}", f"-n={min(CLIENTS_PER_PROCESS, workload.clients - first)}"]
-            process = subprocess.Popen(
-                [*command, *share],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                text=True,
-                env=environment,
-                # Linux shares CPU time by session, and each server has its own. With less than
-                # that share, a generator times out on responses that have already arrived.
-                start_new_session=True,
-            )
-            processes.append(stack.enter_context(process))
-            stack.callback(process.kill)
-        yield Fleet(processes, workload.clients)
+    with contextlib.closing(Fleet(command)) as fleet:
+        fleet.add(workload.clients)
+        fleet.seconds_until_all("loaded", WAIT_SECONDS_MAX)
+        fleet.counters("start")
+        if fleet.seconds_until_all("registered", WAIT_SECONDS_MAX) is None:
+            raise BenchError(f"only {fleet.counters()['registered']:,} clients registered in time")
+        yield fleet
 
 
 def _resident_bytes(pids: Sequence[int]) -> int:
     return sum(each.resident - each.mapped for each in map(memory, pids))
 
 
-def busy_cores(pids: Sequence[int], seconds: float) -> float:
-    """Return the cores that some processes use over the next seconds."""
-    cpu_seconds = load.cpu_seconds(pids)
-    time.sleep(seconds)
-    return (load.cpu_seconds(pids) - cpu_seconds) / seconds
-
-
-def _change(data: FleetData, fleet: Fleet, version: int) -> Change:
+def _change(data: FleetData, fleet: Fleet) -> Change:
     """Change the shared layer, and wait until all have it and requests no longer fail."""
-    event, failures = f"version {version}", fleet.count("failures")
+    failures = fleet.counters()["failures"]
     delivery: float | None = None
     began, elapsed, failing = time.monotonic(), 0.0, 0.0
     with ThreadPoolExecutor(1) as writer:
-        written = writer.submit(data.write, BASE, {"version": version})
+        written = writer.submit(data.write, BASE, {"version": 1})
         while elapsed < WAIT_SECONDS_MAX + CHANGE_PAUSE_SECONDS:
-            former_failures, failures = failures, fleet.count("failures")
-            is_delivered = fleet.has_all(event)
+            counters = fleet.counters()
             # An overloaded generator takes seconds to respond.
             elapsed = time.monotonic() - began
-            if failures > former_failures:
-                failing = elapsed
+            if counters["failures"] > failures:
+                failures, failing = counters["failures"], elapsed
             if delivery is None:
-                delivery = elapsed if is_delivered else None
+                delivery = elapsed if counters["version 1"] >= fleet.clients else None
             elif elapsed > max(delivery, failing) + CHANGE_PAUSE_SECONDS:
                 break
             time.sleep(POLL_SECONDS)
         written.result()
-    change = Change(elapsed if delivery is None else delivery, failing)
-    say(f"change {version}: {change.delivery_seconds:.1f} s, {failures:,} failures so far")
+    change = Change(elapsed if delivery is None else delivery, failing, failures)
+    say(f"{change}")
     return change
 
 
@@ -267,30 +219,32 @@ def _seconds(seconds: float) -> str:
     return f"{seconds:.1f}" if seconds < WAIT_SECONDS_MAX else f"over {WAIT_SECONDS_MAX:.0f}"
 
 
-def table(runs: Sequence[Run]) -> Table:
-    """Tabulate the results with one row per fleet."""
+def _expired(count: int | None) -> str:
+    return "collapsed" if count is None else f"{count:,}"
+
+
+def change_table(runs: Sequence[Run]) -> Table:
+    """Tabulate the changes with one row per fleet."""
     caption = (
         "A change lasts from the start of the write until every client has it. Cores and memory "
-        "are the totals of all servers. Failed requests are counted before any restart, and the "
-        "last failure is timed from the write before it."
+        "are the totals of all servers. The last failure is timed from the write."
     )
     return Table(
         header=[
-            *("System", "Loop", "Clients", "Slowest change, s", "Idle cores", "KiB per client"),
+            *("System", "Loop", "Clients", "Change, s", "Idle cores", "KiB per client"),
             *("Failed requests", "Last failure, s", "Expired registrations"),
         ],
         rows=[
             [
-                each.workload.system
-                + (", with a rolling restart" if each.workload.restarts else ""),
+                each.workload.system,
                 f"`{each.workload.loop}`",
                 f"{each.workload.clients:,}",
-                _seconds(each.slowest_change_seconds),
+                _seconds(each.change.delivery_seconds),
                 f"{each.cores:.2f}",
                 f"{each.client_bytes / 1024:.0f}",
-                f"{each.failures:,}",
-                _seconds(each.failing_seconds) if each.failing_seconds else "",
-                f"{each.expired:,}",
+                f"{each.change.failures:,}",
+                _seconds(each.change.failing_seconds) if each.change.failing_seconds else "",
+                _expired(each.expired),
             ]
             for each in runs
         ],
@@ -298,21 +252,33 @@ def table(runs: Sequence[Run]) -> Table:
     )
 
 
+def restart_table(runs: Sequence[Run]) -> Table:
+    """Tabulate the rolling restarts with one row per size."""
+    return Table(
+        header=["Reporting clients", "Expired registrations", "Failed requests", "Longest stop, s"],
+        rows=[
+            [
+                f"{each.clients:,}",
+                _expired(each.expired),
+                f"{each.failures:,}",
+                _seconds(each.longest_stop_seconds),
+            ]
+            for result in runs
+            for each in result.restarts
+        ],
+        caption="A rolling restart. A stopping member fails the long polls that it holds.",
+    )
+
+
 def goals(runs: Sequence[Run]) -> list[Goal]:
     """Return the goals for kvstore's changes, registrations and stops."""
     own = [each for each in runs if each.workload.system == "kvstore"]
-    slowest = max(each.slowest_change_seconds for each in own)
-    expired = sum(each.expired for each in own)
-    stop_seconds = max(each.longest_stop_seconds for each in own)
-    reporting = [each for each in own if each.workload.loop == "report"]
-    served = max((each.workload.clients for each in reporting if not each.failures), default=0)
+    slowest = max(each.change.delivery_seconds for each in own)
+    failures = sum(each.change.failures for each in own)
+    restarts = [restart for each in own for restart in each.restarts]
+    stop_seconds = max(each.longest_stop_seconds for each in restarts)
+    held = max((each.clients for each in restarts if each.expired == 0), default=0)
     return [
-        Goal(
-            what=f"reporting clients that get {CHANGES} changes without a failure",
-            wanted=f"at least {SMALLER.clients:,}",
-            result=f"{served:,}",
-            met=served >= SMALLER.clients,
-        ),
         Goal(
             what="a shared change in a REST fleet",
             wanted=f"at most {CHANGE_SECONDS_GOAL:.0f} s",
@@ -320,10 +286,16 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
             met=slowest <= CHANGE_SECONDS_GOAL,
         ),
         Goal(
-            what="expired registrations in a REST fleet",
+            what="failed requests in that change",
             wanted="none",
-            result=f"{expired:,}",
-            met=not expired,
+            result=f"{failures:,}",
+            met=not failures,
+        ),
+        Goal(
+            what="reporting clients that keep their registrations in a rolling restart",
+            wanted=f"at least {RESTARTED_CLIENTS_GOAL:,}",
+            result=f"{held:,}",
+            met=held >= RESTARTED_CLIENTS_GOAL,
         ),
         Goal(
             what="a member's stop under long polls",

@@ -1,12 +1,11 @@
 """The measurement of memory, and the goals of the failover and fleet benchmarks."""
 
-from pathlib import Path
 from unittest import mock
 
 import pytest
 
 from bench import processes
-from bench.parts import Options, failover, rest_fleet
+from bench.parts import failover, rest_fleet, run_fleet
 from bench.parts.failover import Failover
 from bench.processes import Memory
 
@@ -38,32 +37,56 @@ def test_lost_write_fails_the_failover_goal() -> None:
 
 
 @pytest.mark.parametrize(
-    ("failures", "result", "is_met"),
-    [((0, 0), "10,000", True), ((1, 0), "9,500", True), ((1, 1), "0", False)],
+    ("capacity", "sizes", "held"),
+    [
+        (10_000, [10_000], "10,000"),
+        (8_000, [10_000, 7_500], "7,500"),
+        (0, [10_000, 7_500, 5_000], "0"),
+    ],
 )
-def test_fleet_goal_is_the_largest_reporting_fleet_without_a_failure(
-    failures: tuple[int, int], result: str, is_met: bool
+def test_fleet_shrinks_until_it_survives_the_restart(
+    capacity: int, sizes: list[int], held: str
 ) -> None:
-    workloads = (*rest_fleet.WORKLOADS, rest_fleet.SMALLER)
-    runs = [
-        rest_fleet.Run(workload, "", 0, 0, 1, count, 0, 0, 0)
-        for workload, count in zip(workloads, (0, 0, *failures), strict=True)
-    ]
-    goal = rest_fleet.goals(runs)[0]
-    assert (goal.result, goal.met) == (result, is_met)
+    fleet, workload = mock.Mock(clients=10_000), rest_fleet.WORKLOADS[-1]
+    fleet.shrink.side_effect = lambda clients: fleet.configure_mock(clients=clients)
+
+    def restart(*_: object) -> rest_fleet.Restart:
+        return rest_fleet.Restart(fleet.clients, None if fleet.clients > capacity else 0, 0, 0)
+
+    with mock.patch.object(rest_fleet, "_restart", restart):
+        restarts = rest_fleet.restart_until_held(mock.Mock(), mock.Mock(), fleet, workload)
+    assert [each.clients for each in restarts] == sizes
+    run = rest_fleet.Run(workload, "", 0, 0, rest_fleet.Change(1, 0, 0), 0, restarts)
+    assert rest_fleet.goals([run])[2].result == held
+
+
+def _healthy_steps() -> mock.Mock:
+    steps = mock.Mock()
+    steps.start.return_value = run_fleet.WORKLOADS[0].instances
+    steps.idle.return_value = run_fleet.Idle(1, 24, 2)
+    steps.change.return_value = run_fleet.Change(10, 150, 25, 0)
+    steps.restart.return_value = run_fleet.Restart(0, 0, 0, 18, 0)
+    steps.pause.return_value = steps.remove_excess.return_value = run_fleet.Recovery(60)
+    steps.operate.return_value = run_fleet.Operator(10, 0, 1)
+    return steps
 
 
 @pytest.mark.parametrize(
-    ("capacity", "sizes"),
-    [(10_000, [10_000]), (5_000, [10_000, 5_000]), (0, [10_000, 5_000, 3_000])],
+    ("step", "outcome", "has_collapsed", "missed"),
+    [
+        ("pause", run_fleet.Recovery(60), False, 0),
+        ("pause", run_fleet.Recovery(61), False, 1),
+        ("pause", run_fleet.Recovery(None), True, 3),
+        ("change", run_fleet.Change(10, 151, 26, 1), False, 3),
+        ("restart", run_fleet.Restart(None, 0, 0, 18, 0), True, 4),
+        ("operate", run_fleet.Operator(10, 1, 10), False, 1),
+        ("start", 3_400, True, 7),
+    ],
 )
-def test_smaller_fleets_follow_until_one_survives_the_restart(
-    tmp_path: Path, capacity: int, sizes: list[int]
+def test_collapse_misses_the_goals_of_all_later_steps(
+    step: str, outcome: object, missed: int, *, has_collapsed: bool
 ) -> None:
-    def run(_: Path, workload: rest_fleet.Workload) -> rest_fleet.Run:
-        return rest_fleet.Run(workload, "", 0, 0, 1, 0, 0, max(workload.clients - capacity, 0), 0)
-
-    with mock.patch("bench.go.build"), mock.patch.object(rest_fleet, "run", wraps=run) as runs:
-        rest_fleet.measure(Options(rounds=1, seconds=1, quick=False), tmp_path)
-    workloads = [call.args[1] for call in runs.call_args_list]
-    assert [each.clients for each in workloads if each.restarts] == sizes
+    steps, run = _healthy_steps(), run_fleet.Run(run_fleet.WORKLOADS[0], "kvstore")
+    getattr(steps, step).return_value = outcome
+    assert run_fleet.take_steps(steps, run) != has_collapsed
+    assert sum(not goal.met for goal in run_fleet.goals([run])) == missed

@@ -1,87 +1,86 @@
-"""The benchmark's instances make the same calls as a real ``kvstore run``."""
+"""The benchmark's instances behave like a real ``kvstore run``."""
 
 import contextlib
-import json
+import itertools
+import select
+import socket
 import subprocess
 import sys
-import threading
-import urllib.request
-from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from bench import fleet_client
 from bench.http_api import HttpApi
+from tests.bench.recorder import Call, recording
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
 
 REPORT, VIEW = "/v3/config/report", "/v3/config/view"
-TTL = "--ttl=60"
-"""With this TTL, a slow machine causes no separate keep-alive."""
+AFTER_DELAYS = {"/v3/lease/keepalive", "/v3/cluster/member/list"}
+"""A slow machine can cause these calls at any time."""
+TTL_SECONDS = 12
+OWN_VALUES = {"program", "service", "pending_service", "revision", "renewal", "reporter"}
 
 
-class Recorder(ThreadingHTTPServer):
-    """A proxy that records one client's calls. It also passes that client's health checks."""
+class Client:
+    """The calls of one client to two endpoints."""
 
-    def __init__(self, member_url: str) -> None:
-        super().__init__(("127.0.0.1", 0), Relay)
-        self.member_url = member_url
-        self.address = f"127.0.0.1:{self.server_port}"
-        # With one endpoint, a client would not follow the members.
-        self.urls = [f"http://{host}:{self.server_port}" for host in ("127.0.0.1", "localhost")]
-        self.calls: list[tuple[str, dict[str, Any]]] = []
+    def __init__(self, stack: contextlib.ExitStack, member_url: str) -> None:
+        self.calls: list[Call] = []
+        self.endpoints = [stack.enter_context(recording(member_url, self.calls)) for _ in range(2)]
+        self.urls = ",".join(f"http://{each.address}" for each in self.endpoints)
+        self._phase_start = 0
+
+    def begin_phase(self) -> None:
+        self._phase_start = len(self.calls)
+
+    def in_phase(self, path: str | None = None) -> list[Call]:
+        calls = [each for each in self.calls[self._phase_start :] if each.path not in AFTER_DELAYS]
+        return [each for each in calls if path in (None, each.path)]
+
+    def last(self, path: str) -> Call:
+        return next(each for each in reversed(self.calls) if each.path == path)
 
     def has_applied(self, count: int) -> bool:
-        reports = [body for path, body in self.calls if path == REPORT and "service" in body]
-        return len({body.get("revision") for body in reports} - {None}) >= count
+        reports = [each.body for each in self.calls if each.path == REPORT]
+        turns = [turn for turn, _ in itertools.groupby(each.get("turn") for each in reports)]
+        return list(itertools.pairwise(turns)).count(("down", None)) >= count
 
-    def has_renewed_health(self) -> bool:
-        return any("health" in body.get("renewal", ()) for _, body in self.calls)
+    def is_idle(self) -> bool:
+        has_health = any("health" in each.body.get("renewal", ()) for each in self.in_phase(REPORT))
+        return has_health and sum(len(each.connections) for each in self.endpoints) == 2
 
-    def paths(self, start: int) -> list[str]:
-        return [path for path, _ in self.calls[start:]]
+    def fields(self) -> set[str]:
+        return {name for each in self.in_phase() for name in _fields(each.path, each.body)}
 
-    def fields(self) -> set[tuple[str, str]]:
-        return {(path, field) for path, body in self.calls for field in body}
+    def report_values(self) -> set[tuple[str, object]]:
+        items = (item for each in self.in_phase(REPORT) for item in each.body.items())
+        return {(name, value) for name, value in items if name not in OWN_VALUES}
 
-
-class Relay(BaseHTTPRequestHandler):
-    server: Recorder
-
-    def do_GET(self) -> None:
-        if self.path != "/":
-            self.server.calls.append((self.path, {}))
-        self._respond(b"")
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        self.server.calls.append((self.path, json.loads(body)))
-        url = self.server.member_url + self.path
-        with contextlib.suppress(OSError), urllib.request.urlopen(url, body) as response:
-            self._respond(response.read())
-
-    def _respond(self, body: bytes) -> None:
-        self.send_response_only(200)
-        self.end_headers()
-        self.wfile.write(body)
+    def registration_steps(self) -> list[str]:
+        """Return the calls up to the last write of the key, without heartbeats and retries."""
+        paths = [each.path for each in self.in_phase() if each.path not in (REPORT, VIEW)]
+        steps = [path for path, _ in itertools.groupby(paths)]
+        return steps[: len(steps) - steps[::-1].index("/v3/kv/put")]
 
 
-@contextlib.contextmanager
-def recording(member_url: str) -> Iterator[Recorder]:
-    with Recorder(member_url) as recorder:
-        threading.Thread(target=recorder.serve_forever).start()
-        try:
-            yield recorder
-        finally:
-            recorder.shutdown()
+def _fields(name: str, value: Any) -> Iterator[str]:
+    yield name
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield from _fields(f"{name} {key}", each)
+
+
+def _is_closed(connection: socket.socket) -> bool:
+    return connection.fileno() < 0 or bool(select.select([connection], [], [], 0)[0])
 
 
 @contextlib.contextmanager
-def started(*arguments: str) -> Iterator[None]:
-    command, root = [sys.executable, "-m", *arguments], Path(__file__).parents[2]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, cwd=root) as process:
+def _started(command: Sequence[str]) -> Iterator[None]:
+    with subprocess.Popen(command, stdin=subprocess.PIPE, cwd=Path(__file__).parents[2]) as process:
         try:
             yield
         finally:
@@ -89,32 +88,66 @@ def started(*arguments: str) -> Iterator[None]:
 
 
 @pytest.mark.long
-def test_instances_make_the_calls_of_a_real_process(tmp_path: Path) -> None:
+def test_instances_behave_like_a_real_process(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
+        fleet_client.build()
         cluster = stack.enter_context(contextlib.closing(Cluster(tmp_path, size=1)))
         cluster.start()
         (url,) = cluster.urls
         HttpApi(url).call("PATCH", "/v1/config?prefix=config/base/", version=0)
         HttpApi(url).call("PATCH", "/v1/config?prefix=config/web/", name="web")
-        real, generated = both = [stack.enter_context(recording(url)) for _ in range(2)]
+        real, generated = both = [Client(stack, url) for _ in range(2)]
+
+        def wait_for_both(what: str, condition: Callable[[Client], bool]) -> None:
+            wait_for(f"run {what}", lambda: condition(real), 90)
+            wait_for(f"the generator {what}", lambda: condition(generated), 90)
+
+        def begin_phase() -> None:
+            for each in both:
+                each.begin_phase()
+
+        program = stack.enter_context(recording(url, []))
         command = [
-            *("kvstore.cli", f"--endpoints={','.join(real.urls)}", "run", "--instance=real", TTL),
+            *(sys.executable, "-m", "kvstore.cli", f"--endpoints={real.urls}", "run"),
             *("--prefix=config/base/", "--prefix=config/web/", f"--file={tmp_path}/config.json"),
-            *("--service=web", f"--address={real.address}", "--health=/", "--", "sleep", "600"),
+            *("--instance=real", f"--ttl={TTL_SECONDS}", "--service=web", "--health=/"),
+            *(f"--address={program.address}", "--", "sleep", "600"),
         ]
-        stack.enter_context(started(*command))
-        stack.enter_context(started("bench.run_instances", TTL, *generated.urls))
-        wait_for("both are idle", lambda: all(each.has_renewed_health() for each in both), 90)
+        stack.enter_context(_started(command))
+        command = fleet_client.command(fleet_client.CURRENT, TTL_SECONDS)
+        stack.enter_context(_started([*command, f"-urls={generated.urls}"]))
+        wait_for_both("has started", lambda each: each.has_applied(1))
+        assert generated.registration_steps() == real.registration_steps()
+        fields = {each: each.fields() for each in both}
 
-        starts = {each: len(each.calls) for each in both}
-        wait_for(
-            "three heartbeats",
-            lambda: all(each.paths(starts[each]).count(REPORT) >= 3 for each in both),
-            60,
-        )
-        for each in both:
-            assert set(each.paths(starts[each])) <= {REPORT, VIEW}
-
+        begin_phase()
         HttpApi(url).call("PATCH", "/v1/config?prefix=config/base/", version=1)
-        wait_for("both have restarted", lambda: all(each.has_applied(2) for each in both), 60)
-        assert generated.fields() == real.fields()
+        wait_for_both("has restarted", lambda each: each.has_applied(2))
+        assert generated.registration_steps() == real.registration_steps()
+        assert generated.report_values() == real.report_values()
+        assert fields[generated] | generated.fields() == fields[real] | real.fields()
+
+        begin_phase()
+        wait_for_both("is idle on two connections", Client.is_idle)
+        for each in both:
+            assert {call.path for call in each.in_phase()} <= {REPORT, VIEW}
+
+        # A slow member: the heartbeat moves on, and leaves its connection open.
+        slow = {each: each.last(REPORT).endpoint for each in both}
+        for endpoint in slow.values():
+            endpoint.may_respond.clear()
+        wait_for_both("has left", lambda each: each.last(REPORT).endpoint is not slow[each])
+        for each in both:
+            held = [call for call in each.in_phase(REPORT) if call.endpoint is slow[each]]
+            assert not _is_closed(held[-1].connection)
+
+        # A dead member: the heartbeat and the long poll use the other one.
+        for each in both:
+            slow[each].may_respond.set()
+            next(other for other in each.endpoints if other is not slow[each]).kill()
+        begin_phase()
+        HttpApi(url).call("PATCH", "/v1/config?prefix=config/base/", version=2)
+        wait_for_both("has asked for its turn", lambda each: "turn" in each.last(REPORT).body)
+        for each in both:
+            assert each.last(REPORT).endpoint is slow[each]
+            assert each.last(VIEW).endpoint is slow[each]

@@ -1,6 +1,7 @@
 // A fleet of clients that follow their configuration and keep a registration,
 // each with its own TLS connections and loopback address.
-// Each line of input gets one line of JSON with the counters. The line "start" starts the loops.
+// Each line of input gets one line of JSON with the counters. The line "start" starts the loops,
+// and "mark" resets the counter "renewed".
 package main
 
 import (
@@ -9,6 +10,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -21,12 +23,17 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
 const (
 	requestTimeout = 5 * time.Second
 	pollWait       = 30 * time.Second
+
+	// bindAddressNoPort is Linux's IP_BIND_ADDRESS_NO_PORT. Without it, each connection reserves an
+	// ephemeral port, and a large fleet leaves none for other programs.
+	bindAddressNoPort = 24
 )
 
 var (
@@ -40,10 +47,11 @@ var (
 	ramp   = flag.Duration("ramp", 10*time.Second, "clients start evenly over this time")
 
 	versionField = regexp.MustCompile(`"version":(\d+)`)
-	mutex        sync.Mutex // Guards the counters, and each client's member.
+	mutex        sync.Mutex // Guards the counters, the mark, and each client's member.
 	starting     = make(chan bool, 32)
 	started      = make(chan bool)
 	counters     = map[string]int{}
+	markedAt     time.Time
 )
 
 func add(name string) {
@@ -58,7 +66,7 @@ type client struct {
 	member                       int
 	name, service, token, layers string
 	etag, version                string
-	isRegistered                 bool
+	renewedAt                    time.Time // When the last successful heartbeat was sent.
 }
 
 // call sends one request, and passes a good response to read. A failure moves the client to another member.
@@ -117,11 +125,17 @@ func (c *client) poll(query string, timeout time.Duration) (revision string, ok 
 
 func (c *client) register() bool {
 	path := fmt.Sprintf("/v1/services/%s/%s?ttl=%s", c.service, c.name, *ttl)
+	sent := time.Now()
 	return c.call("PUT", path, c.address(), requestTimeout, func(*http.Response) error {
-		if !c.isRegistered {
-			c.isRegistered = true
-			add("registered")
+		mutex.Lock()
+		defer mutex.Unlock()
+		if c.renewedAt.IsZero() {
+			counters["registered"]++
 		}
+		if !c.renewedAt.After(markedAt) && sent.After(markedAt) {
+			counters["renewed"]++
+		}
+		c.renewedAt = sent
 		return nil
 	})
 }
@@ -206,6 +220,13 @@ func contents(path string) []byte {
 	return data
 }
 
+func shareEphemeralPorts(_, _ string, socket syscall.RawConn) (err error) {
+	controlErr := socket.Control(func(fd uintptr) {
+		err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, bindAddressNoPort, 1)
+	})
+	return errors.Join(controlErr, err)
+}
+
 func main() {
 	flag.Parse()
 	roots := x509.NewCertPool()
@@ -215,7 +236,8 @@ func main() {
 		service := fmt.Sprint("s", i%len(secrets))
 		c := &client{members: members, member: rand.Intn(len(members)), name: fmt.Sprint("i", i), service: service,
 			token: secrets[i%len(secrets)], layers: "prefix=config/base/&prefix=config/" + service + "/"}
-		dialer := net.Dialer{Timeout: 30 * time.Second, LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 77, byte(i/250), byte(1+i%250))}}
+		dialer := net.Dialer{Timeout: 30 * time.Second, Control: shareEphemeralPorts,
+			LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 77, byte(i/250), byte(1+i%250))}}
 		c.http.Transport = &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: roots},
 			MaxIdleConnsPerHost: 4, ForceAttemptHTTP2: true, TLSHandshakeTimeout: 2 * requestTimeout, IdleConnTimeout: 90 * time.Second}
 		switch *loop {
@@ -230,10 +252,13 @@ func main() {
 		}
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		if lines.Text() == "start" {
-			close(started)
-		}
 		mutex.Lock()
+		switch lines.Text() {
+		case "start":
+			close(started)
+		case "mark":
+			markedAt, counters["renewed"] = time.Now(), 0
+		}
 		json.NewEncoder(os.Stdout).Encode(counters)
 		mutex.Unlock()
 	}
