@@ -317,6 +317,7 @@ def run(
                 format_name=format_name,
                 with_rules=has_files,
                 defined=defined,
+                registration_ttl=settings["ttl"],
             ) as feed,
             _claimed(files, prefixes, feed, child) as access,
             _start_file(cache, options) as start_file,

@@ -16,10 +16,13 @@ from kvstore.tools.common.following import client_log_on_stderr
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.errors import ArgumentError, ToolError
 from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.types import REPORT_TTL_SECONDS
 from kvstore.util.quoting import escape_bytes
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""
+REPORT_TTL_SECONDS_MAX: Final = 30
+"""A dead instance's report delays rollouts until it expires, so it follows a TTL only this far."""
 
 
 class Rejected(ToolError):
@@ -108,11 +111,15 @@ def open_feed(
     format_name: str = "",
     with_rules: bool = False,
     defined: DefinedService | None = None,
+    registration_ttl: int = 0,
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
     This enters ``process`` between the first read and the first report. A signal thus ends the wait
     for the cluster immediately, and never leaves a report behind, which would count as a crash.
+
+    One heartbeat renews both the report and the registration, so a longer ``registration_ttl``
+    saves requests only if the report's TTL grows too.
 
     Raises:
         ArgumentError: A prefix or the instance name is invalid.
@@ -125,6 +132,7 @@ def open_feed(
             prefixes,
             instance=instance,
             cache=cache,
+            ttl=min(max(registration_ttl, REPORT_TTL_SECONDS), REPORT_TTL_SECONDS_MAX),
             turns=turns,
             service=service,
             format_name=format_name,
