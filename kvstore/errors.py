@@ -122,6 +122,18 @@ class KvError(KvstoreError):
         self.retryable = retryable
         self.hint = hint
         self.kind = kind or _kind_of(code, message)
+        self.cause = ""
+
+    def advise(self, advice: str) -> Self:
+        """Append advice that fits only commands and programs. It starts with its own punctuation.
+
+        The message so far becomes the ``cause``, which the console shows with its own advice.
+        Clients get only the whole message.
+        """
+        self.cause = self.cause or self.message
+        self.message += advice
+        self.args = (self.message,)
+        return self
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, KvError) and (self.code, self.message) == (

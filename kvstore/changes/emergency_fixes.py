@@ -58,9 +58,15 @@ def value_of(version: t.KeyVersion) -> bytes | None:
     return None if version.deleted else version.value
 
 
-def kept_notice(change: PlannedChange, fix: t.KeyVersion, source: str) -> t.Notice:
+def kept_notice(
+    change: PlannedChange, fix: t.KeyVersion, source: str, *, for_console: bool = False
+) -> t.Notice:
     """Return the notice that a plan omits a change, because it would undo a fix."""
-    advice = f"copy it to {source}, or pass --force to undo it"
+    advice = (
+        f"copy it to {source}"
+        if for_console
+        else f"copy it to {source}, or pass --force to undo it"
+    )
     text = f"keeping an emergency fix: {_describe(change, IN_EMERGENCY, fix)}; {advice}"
     return t.Notice("info", t.NoticeKind.KEPT_FIX, text, change.subject)
 

@@ -37,11 +37,12 @@ async def run(host: Host, request: t.ChangeRequest) -> t.ChangeResponse:
         if not (request.returns_rejection and is_rejection(error)):
             raise
         drop_frames(error)
+        cause = error.cause if request.for_console else ""
         response.rejection = replace(
             response.rejection or t.Rejection(),
             code=error.code,
-            message=error.message,
-            hint=error.hint,
+            message=cause or error.message,
+            hint="" if cause else error.hint,
             violations=list(getattr(error, "violations", ())),
             kind=error.kind,
         )

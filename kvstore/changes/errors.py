@@ -5,6 +5,8 @@ from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes, some_of
 
+HOW_TO_FORCE = "pass --force, or 'force' over REST and in Python"
+
 _REJECTING_CODES = (Code.INVALID_ARGUMENT, Code.FAILED_PRECONDITION, Code.PERMISSION_DENIED)
 _TOO_LARGE = (
     ErrorKind.TOO_MANY_OPS,
@@ -27,26 +29,16 @@ def conflict(kind: ErrorKind, detail: str) -> ChangeConflictError:
     return ChangeConflictError(kind.detailed(detail).message, kind)
 
 
-def how_to_force(request: t.ChangeRequest) -> str:
-    """Say how the caller overrides a check."""
-    if request.for_console:
-        return 'select "Force this change"'
-    return "pass --force, or 'force' over REST and in Python"
-
-
 def how_to_unmask(request: t.ChangeRequest) -> str:
     """Say how the caller lets a secret get a key that no policy masks."""
-    if request.for_console:
-        return 'select "Unmask secrets"'
     return f"pass --unmask, or '{'force' if request.batch else 'unmask'}' over REST and in Python"
 
 
 def keys_changed(keys: list[bytes], progress: str = "nothing was written") -> KvError:
     """Return the error for keys that changed between a plan and its commit."""
     return ErrorKind.KEYS_CHANGED.detailed(
-        f"{some_keys(keys)} changed since the plan was made, and {progress}. Run the command "
-        "again to see the new plan"
-    )
+        f"{some_keys(keys)} changed since the plan was made, and {progress}"
+    ).advise(". Run the command again to see the new plan")
 
 
 def contended(busy_key: bytes = b"") -> KvError:

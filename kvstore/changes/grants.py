@@ -39,9 +39,8 @@ async def check_grant(send: Send, permission: t.Permission, *, force: str) -> No
         if not (await send(calls.RANGE, covered)).count:
             raise ErrorKind.LITERAL_WILDCARD.detailed(
                 f"the * in '{escape_bytes(key)}' is not a wildcard, and no key has a literal * "
-                f"there: use the prefix '{escape_bytes(suggested_prefix(key))}', "
-                f"or {force} if that is intended",
-            )
+                f"there: use the prefix '{escape_bytes(suggested_prefix(key))}'",
+            ).advise(f", or {force} if that is intended")
     await check_neighbors(send, permission, force=force)
 
 

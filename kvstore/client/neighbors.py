@@ -38,8 +38,8 @@ async def check_neighbors(
             listed += " and others"
         raise ErrorKind.COVERS_NEIGHBOR.detailed(
             f"prefix {_quoted(keys.key)} has no trailing slash, so it also covers {listed}: "
-            f"use the prefix {_quoted(completed_prefix(keys.key))}, or {force} if that is intended",
-        )
+            f"use the prefix {_quoted(completed_prefix(keys.key))}",
+        ).advise(f", or {force} if that is intended")
 
 
 async def find_neighbors(

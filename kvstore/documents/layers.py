@@ -61,6 +61,9 @@ INHERITED_KINDS: Final = {
 }
 _CONTAINERS: Final = frozenset({"object", "array"})
 
+RETYPING_ADVICE: Final = "; correct it, or apply a file with the new type"
+"""The end of a ``type_warning``. The console has a field for the type instead."""
+
 
 class NestingError(ValueError):
     """A key is below a value that is not an object."""
@@ -471,7 +474,7 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
     except ValueError:
         return (
             f"the value is not {KIND_DESCRIPTIONS[kind]}, which is the key's type, so documents "
-            "have it as a string; correct it, or apply a file with the new type"
+            f"have it as a string{RETYPING_ADVICE}"
         )
     return ""
 

@@ -155,6 +155,10 @@ class Section:
         """Return a list's items as plain strings, lists and dictionaries."""
         return tuple([_plain(node) for node in self._items(name)])
 
+    def as_dict(self) -> dict[str, Any]:
+        """Return all fields as plain strings, lists and dictionaries, without reading them."""
+        return {name: _plain(node) for name, (_, node) in self._fields.items()}
+
     def end(self) -> None:
         """Reject the fields that were never read, because a typo could change who is allowed in."""
         self.only(tuple(self._read))

@@ -167,7 +167,7 @@ class ChangeRequest(Record):
         returns_rejection: If a check rejects the plan, return both instead of an error.
         merge_base: The revision at which a document's text was read. Unless ``if_match`` holds,
             merge the edit by key with the changes since. A conflict needs ``planned``.
-        for_console: An error names the console's controls instead of a command's flags.
+        for_console: A rejection has only its cause, and a dry run checks a batch's permissions.
     """
 
     prefix: bytes = b""

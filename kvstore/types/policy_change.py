@@ -229,9 +229,8 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
     approval = " and have another user approve it" if policy.require_approval else ""
     who = "root or the team's admin" if policy.delegated else "root"
     return ErrorKind.ROLLOUT_REQUIRED.detailed(
-        f"keys under {prefix} cannot be changed directly; {advice}{approval}, "
-        f"or as {who} pass --emergency and a message"
-    )
+        f"keys under {prefix} cannot be changed directly"
+    ).advise(f"; {advice}{approval}, or as {who} pass --emergency and a message")
 
 
 def history_limit_text(policy: Policy) -> str:

@@ -13,14 +13,15 @@ from kvstore.types.prefixes import check_all_keys
 
 async def _too_wide(change: Change) -> AsyncIterator[t.Notice]:
     request, batch = change.request, change.whole
-    force = "'kvstore del --force'" if request.for_console else "--force ('force' in the API)"
     operations = nested_operations([*batch.success, *batch.failure])
     for delete in filter(None, (each.request_delete_range for each in operations)):
         try:
             if (delete.key, delete.range_end) == (b"\0", t.OPEN_END):
                 check_all_keys(b"", all_keys=request.all_keys, spelling="'all_keys'")
             if not request.force:
-                await check_neighbors(change.host.send, delete, force=force)
+                await check_neighbors(
+                    change.host.send, delete, force="--force ('force' in the API)"
+                )
         except KvError as error:
             yield ErrorFinding.of(t.NoticeKind.NEIGHBOR, error)
             return

@@ -41,7 +41,8 @@ def _has_key(sorted_keys: Sequence[bytes], layer: bytes) -> bool:
 CHECK: Final = Check(_emptied, _prunes)
 WORDING: Final = Wording(
     "the source has no keys for {keys}. Nothing was written; check the prefix '{prefix}'. If it is "
-    "right, delete those keys first, or {override}",
+    "right, delete those keys first",
     # A client may have evidence that the layers were removed on purpose.
     shown=slice(None),
+    override=", or ",
 )

@@ -11,9 +11,10 @@ from kvstore.changes.checks.rule import Level, Override, Rule, Unfinished
 from kvstore.changes.checks.table import ROLLOUT_KINDS, RULES
 from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.consequences.reader import checked
-from kvstore.changes.errors import conflict, how_to_force, how_to_unmask, some_keys
+from kvstore.changes.errors import HOW_TO_FORCE, conflict, how_to_unmask, some_keys
 from kvstore.changes.exemptions import Exemption
 from kvstore.changes.host import Host
+from kvstore.documents.layers import RETYPING_ADVICE
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes, escape_text
@@ -116,8 +117,7 @@ async def _run(rule: Rule, change: Change) -> list[t.Notice]:
             # A change that is rejected anyway needs no retry.
             if not (change.request.force or change.is_objected or _rejecting(findings, change)):
                 error.hint = (
-                    "retry it, which continues the check; to write it unchecked, "
-                    f"{how_to_force(change.request)}"
+                    f"retry it, which continues the check; to write it unchecked, {HOW_TO_FORCE}"
                 )
                 raise
             text = f"cannot check {question}: the member is too busy"
@@ -170,15 +170,19 @@ def _error(rule: Rule, findings: Sequence[t.Notice], change: Change, prefix: byt
         return copy_of(first.error)
     assert rule.error is not None, "only an ErrorFinding has its own error"
     assert rule.wording is not None, "only an ErrorFinding has its own text"
-    advise = how_to_unmask if rule.override is Override.UNMASK else how_to_force
     others = len(findings) - 1
     detail = rule.wording.template.format(
-        first=first.text,
+        first=first.text.removesuffix(RETYPING_ADVICE)
+        if change.request.for_console
+        else first.text,
         all=". ".join(each.text for each in findings),
         keys=some_keys([each.key for each in findings]),
         more=rule.wording.more.format(count=len(findings), others=others) if others else "",
         prefix=escape_bytes(prefix),
-        override=advise(change.request),
     )
     is_conflict = rule.error.code is Code.FAILED_PRECONDITION
-    return conflict(rule.error, detail) if is_conflict else rule.error.detailed(detail)
+    error = conflict(rule.error, detail) if is_conflict else rule.error.detailed(detail)
+    if rule.override is None:
+        return error
+    how = how_to_unmask(change.request) if rule.override is Override.UNMASK else HOW_TO_FORCE
+    return error.advise(rule.wording.override + how)

@@ -26,8 +26,8 @@ async def _in_progress(change: Change) -> AsyncIterator[t.Notice]:
 
 async def _leases(change: Change) -> AsyncIterator[t.Notice]:
     if change.planned.leases:
-        problem = "a rollout cannot restore leases; omit --rollout"
-        error = ChangeConflictError(problem, ErrorKind.LEASE_IN_ROLLOUT)
+        problem = "a rollout cannot restore leases"
+        error = ChangeConflictError(problem, ErrorKind.LEASE_IN_ROLLOUT).advise("; omit --rollout")
         yield ErrorFinding.of(t.NoticeKind.LEASE_IN_ROLLOUT, error)
 
 

@@ -42,14 +42,16 @@ class Wording(NamedTuple):
 
     Attributes:
         template: Its fields are ``first`` and ``all`` for the findings' texts, ``keys``, ``more``,
-            the change's ``prefix``, and ``override`` for how to accept them.
+            and the change's ``prefix``.
         more: The field ``more`` for several findings. Its own fields are ``count`` and ``others``.
         shown: The findings that are also shown as notices.
+        override: Joins the text to the advice on how to accept the findings, if there is a way.
     """
 
     template: str
     more: str = ""
     shown: slice = slice(0)
+    override: str = "; to write it anyway, "
 
 
 class Rule(NamedTuple):

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, ErrorFinding
-from kvstore.changes.errors import conflict, how_to_force
+from kvstore.changes.errors import HOW_TO_FORCE, conflict
 from kvstore.errors import ErrorKind
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, escape_text
@@ -37,9 +37,8 @@ async def _partial(change: Change) -> AsyncIterator[t.Notice]:
                 ErrorKind.PARTIAL_UPDATE,
                 f"it needs {len(change.transactions)} transactions, and "
                 f"{escape_text(each.display_name)} reads {' + '.join(map(escape_bytes, layers))}. "
-                f"Nothing was written; make the change in parts{limit} that are each valid,"
-                f"{advice} or {how_to_force(change.request)}",
-            )
+                f"Nothing was written; make the change in parts{limit} that are each valid",
+            ).advise(f",{advice} or {HOW_TO_FORCE}")
             yield ErrorFinding.of(t.NoticeKind.PARTIAL_UPDATE, error)
             return
 

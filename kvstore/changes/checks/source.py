@@ -24,12 +24,11 @@ async def _emptying(change: Change) -> AsyncIterator[t.Notice]:
     plan = change.planned.plan
     if plan.is_emptying and not change.planned.may_empty:
         deletion = command("kvstore", "del", "--prefix", plan.prefix)
-        problem = (
-            "there are no keys to apply, and --prune would delete all "
+        error = ChangeConflictError("there are no keys to apply", ErrorKind.DELETES_ALL).advise(
+            ", and --prune would delete all "
             f"{len(change.writes.deletes)}: use '{deletion}' if that is intended, or empty a layer "
             "that is still read with 'kvstore edit --prefix'"
         )
-        error = ChangeConflictError(problem, ErrorKind.DELETES_ALL)
         yield ErrorFinding.of(t.NoticeKind.DELETES_ALL, error)
 
 

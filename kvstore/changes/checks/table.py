@@ -29,13 +29,12 @@ ADVISES, REJECTS, ENDS = Level
 FORCE, UNMASK = Override
 WARN, OBJECT, RETRY, FAIL = Unfinished
 
-_ANYWAY: Final = "{first}. Nothing was written{more}; to write it anyway, {override}"
+_FIRST: Final = "{first}. Nothing was written{more}"
 _IN_ALL: Final = ", and there are {count} such problems in all"
-_INVALID: Final = Wording("{first}. Nothing was written{more}", _IN_ALL, shown=slice(1, None))
-_ACCESS: Final = Wording(_ANYWAY, _IN_ALL, shown=slice(1, None))
-_BROKEN: Final = Wording(_ANYWAY, ", and {others} more would break")
-_MISTYPED: Final = Wording(_ANYWAY, ", and other values do not fit either")
-_UNMASKED: Final = Wording("{all}. Nothing was written; to store it unmasked, {override}")
+_SEVERAL: Final = Wording(_FIRST, _IN_ALL, shown=slice(1, None))
+_BROKEN: Final = Wording(_FIRST, ", and {others} more would break")
+_MISTYPED: Final = Wording(_FIRST, ", and other values do not fit either")
+_UNMASKED: Final = Wording("{all}. Nothing was written", override="; to store it unmasked, ")
 
 # fmt: off
 RULES: Final = (
@@ -51,9 +50,9 @@ RULES: Final = (
     Rule(Kind.ROLLOUT_REQUIRED,    method.CHECK,         REJECTS, None,     FAIL),
     Rule(Kind.MESSAGE_REQUIRED,    method.CHECK,         REJECTS, None,     FAIL),
     Rule(Kind.INVALID_DOCUMENT,    gateway.CHECK,        REJECTS, None,     OBJECT,
-         ErrorKind.INVALID_GATEWAY_DOCUMENT, _INVALID, is_correctable=True),
+         ErrorKind.INVALID_GATEWAY_DOCUMENT, _SEVERAL, is_correctable=True),
     Rule(Kind.UNINTENDED_ACCESS,   gateway.CHECK,        REJECTS, FORCE,    OBJECT,
-         ErrorKind.UNINTENDED_ACCESS, _ACCESS, is_correctable=True),
+         ErrorKind.UNINTENDED_ACCESS, _SEVERAL, is_correctable=True),
     Rule(Kind.PLAN,                advice.CHECK,         ADVISES, None,     FAIL),
     Rule(Kind.BROKEN_READER,       readers.CHECK,        REJECTS, FORCE,    RETRY,
          ErrorKind.BREAKS_READER, _BROKEN, is_correctable=True),

@@ -8,14 +8,14 @@ import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from kvstore.changes.errors import conflict, how_to_force
+from kvstore.changes.errors import HOW_TO_FORCE, conflict
 from kvstore.changes.folders.tree import SETTINGS, is_key_file
 from kvstore.changes.policies import Policies
 from kvstore.changes.unmasked import unmasked_warnings
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import ChangeRequest, is_secret_value
+from kvstore.types import is_secret_value
 from kvstore.util.quoting import command, escape_bytes
 
 
@@ -84,7 +84,7 @@ def missed_file_warning(key: bytes, advice: str) -> str:
 
 
 def split_file_objection(
-    request: ChangeRequest, key: bytes, stored: Collection[bytes], file_layers: tuple[bytes, ...]
+    key: bytes, stored: Collection[bytes], file_layers: tuple[bytes, ...]
 ) -> KvError | None:
     """Object to missing a key if a running program gets files of its kind from the prefix.
 
@@ -96,8 +96,8 @@ def split_file_objection(
     return conflict(
         ErrorKind.SPLITS_FILE,
         f"it reads {escape_bytes(key)} whole. Nothing was written; write the file to that key, or "
-        f"its folder to the prefix; to split it anyway, {how_to_force(request)}",
-    )
+        f"its folder to the prefix",
+    ).advise(f"; to split it anyway, {HOW_TO_FORCE}")
 
 
 def whole_file_command(

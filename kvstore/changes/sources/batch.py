@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change
 from kvstore.changes.checks.empty_layers import emptied_layers
+from kvstore.changes.checks.permissions import denial
 from kvstore.changes.checks.pipeline import decide, run_checks
 from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.host import Host
@@ -24,6 +25,11 @@ async def run_batch(
     host: Host, request: t.ChangeRequest, batch: t.BatchRequest, response: t.ChangeResponse
 ) -> bool:
     """Make one attempt, as ``attempts.repeat`` describes, and fill in the response."""
+    if request.for_console and request.dry_run:
+        # The store checks permissions only in the write, after the user has left the form.
+        puts = [each.request_put.key for each in batch.success if each.request_put]
+        if forbidden := await host.forbidden(puts):
+            raise denial(forbidden)
     # Only one branch runs, so together they could seem to break a document.
     probe = t.BatchRequest(batch.compare)
     holds = not batch.compare or (await send_batch(host.send, probe, idempotent=True)).succeeded

@@ -151,8 +151,8 @@ def _not_found(source: bytes, copy: t.CopySource) -> KvError:
     if copy.is_folder:
         return conflict(ErrorKind.SOURCE_NOT_FOUND, f"no key begins with {escape_bytes(source)}")
     name = escape_bytes(source)
-    return conflict(
-        ErrorKind.SOURCE_NOT_FOUND, f"there is no key {name}; for the keys under it, add --prefix"
+    return conflict(ErrorKind.SOURCE_NOT_FOUND, f"there is no key {name}").advise(
+        "; for the keys under it, add --prefix"
     )
 
 
@@ -169,13 +169,13 @@ def _check(
         raise conflict(ErrorKind.INVALID_TARGET, problem)
     existing = [key for key in names.values() if key in targets.items]
     if existing and not request.copy.overwrite:
-        problem = f"nothing was written: replacing {some_keys(existing)} requires --overwrite"
-        raise conflict(ErrorKind.TARGET_EXISTS, problem)
+        problem = f"nothing was written: replacing {some_keys(existing)}"
+        raise conflict(ErrorKind.TARGET_EXISTS, problem).advise(" requires --overwrite")
     is_secret = policies.is_secret
     exposed = [key for key, new in names.items() if is_secret(key) and not is_secret(new)]
     if exposed and not request.unmask:
         raise ChangeConflictError(
             f"nothing was written: {some_keys(exposed)} would not be secret under the new name; "
-            f"give the target a secret policy first, or {how_to_unmask(request)}",
+            "give the target a secret policy first",
             ErrorKind.UNMASKS_SECRET,
-        )
+        ).advise(f", or {how_to_unmask(request)}")

@@ -5,7 +5,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import conflict, how_to_force
+from kvstore.changes.errors import HOW_TO_FORCE, conflict
 from kvstore.changes.exemptions import COMPARISON, of_desired_state
 from kvstore.changes.folders.file_warnings import (
     folder_warnings,
@@ -68,9 +68,9 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     if key := missed_file_key(source, listing.items, layers):
         notices.append(t.Notice.warning(t.NoticeKind.MISSED_FILE, missed_file_warning(key, _WHOLE)))
         notices[-1].key = key
-    doubt = _missing_slash(request, source, listing)
+    doubt = _missing_slash(source, listing)
     if key and not doubt:
-        doubt = split_file_objection(request, key, listing.items, layers)
+        doubt = split_file_objection(key, listing.items, layers)
     given = [prefix + name for name in source.values]
     return Draft(
         plan._replace(notices=notices),
@@ -85,9 +85,7 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     )
 
 
-def _missing_slash(
-    request: t.ChangeRequest, source: SourceKeys, listing: Listing
-) -> KvError | None:
+def _missing_slash(source: SourceKeys, listing: Listing) -> KvError | None:
     """Object to a first write that names its keys like ``config/shopport``."""
     prefix = source.prefix
     key = joined_key(prefix, source.values)
@@ -96,8 +94,8 @@ def _missing_slash(
     return conflict(
         ErrorKind.MISSING_SLASH,
         f"keys would be named like {escape_bytes(key)}. Nothing was written; use the prefix "
-        f"'{escape_bytes(prefix)}/', or {how_to_force(request)}",
-    )
+        f"'{escape_bytes(prefix)}/'",
+    ).advise(f", or {HOW_TO_FORCE}")
 
 
 def keys_source(source: SourceKeys) -> t.KeysSource:

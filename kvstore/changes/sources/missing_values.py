@@ -74,7 +74,13 @@ class MissingValues:
         needs = await self._lacking_in(self._target, needs)
         if needs := await self._lacking_in_instances(needs):
             problem = self._describe(needs.values())
-            raise conflict(ErrorKind.MISSING_VALUES, f"nothing was written: {problem}")
+            error = conflict(ErrorKind.MISSING_VALUES, f"nothing was written: {problem}")
+            if not all(each.is_hidden for each in needs.values()):
+                error.advise(
+                    ". If the target does not need one, pass --allow-missing NAME, or "
+                    "'allow_missing' over REST and in Python"
+                )
+            raise error
 
     async def _needs(self, outcome: Outcome) -> _Needs:
         needs = {it: _Need(name, is_secret=True) for it, name in outcome.withheld.items()}
@@ -144,9 +150,7 @@ class MissingValues:
         ]
         return (
             f"the target has no value for {some_keys(names)}, and secrets and an environment's own "
-            f"values are never promoted. Store each {', or '.join(places) or 'in its own layer'}. "
-            "If the target does not need one, pass --allow-missing NAME, or 'allow_missing' over "
-            "REST and in Python"
+            f"values are never promoted. Store each {', or '.join(places) or 'in its own layer'}"
         )
 
 

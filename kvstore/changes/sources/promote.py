@@ -95,7 +95,7 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
     result = _compare(source, target, untouched, options)
     # Filling an empty layer is a restore.
     changes = () if result.is_filling else result.changes
-    fixes = await _fix_notices(host, changes, source, target, force=request.force)
+    fixes = await _fix_notices(host, changes, source, target, request)
     if kept := {it.key.removeprefix(prefix) for it in fixes if it.kind == t.NoticeKind.KEPT_FIX}:
         untouched |= kept
         result = _compare(source, target, untouched, options)
@@ -141,7 +141,11 @@ def _outcome(
 
 
 async def _fix_notices(
-    host: Host, changes: Sequence[PlannedChange], source: _Folder, target: _Folder, *, force: bool
+    host: Host,
+    changes: Sequence[PlannedChange],
+    source: _Folder,
+    target: _Folder,
+    request: t.ChangeRequest,
 ) -> list[t.Notice]:
     """Report each emergency fix that a change would undo, either as kept or as undone."""
     changes = [each for each in changes if each.changes_value]
@@ -159,8 +163,12 @@ async def _fix_notices(
             continue
         replaced = Replaced.by(fix, versions[:-1])
         key = source.layer.prefix + change.key.removeprefix(target.layer.prefix)
-        if not force and await _is_pending(host, key, source.listing, fix, replaced):
-            notices.append(emergency_fixes.kept_notice(change, fix, escape_bytes(key)))
+        if not request.force and await _is_pending(host, key, source.listing, fix, replaced):
+            notices.append(
+                emergency_fixes.kept_notice(
+                    change, fix, escape_bytes(key), for_console=request.for_console
+                )
+            )
         else:
             notices.append(emergency_fixes.undone_notice(change, IN_EMERGENCY, fix))
     if len(added) > LOOKUPS_MAX:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
-from kvstore.changes.errors import conflict, how_to_force, some_keys
+from kvstore.changes.errors import HOW_TO_FORCE, conflict, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
@@ -51,9 +51,10 @@ async def check_stamp(
         return notices, None
     return notices, conflict(
         ErrorKind.KEYS_CHANGED,
-        f"{problem}. Nothing was written; export it again and repeat any edits, or, to "
-        f"overwrite the changes, {how_to_force(request)}. If the file is the desired "
-        "state, remove its '# stamp' lines",
+        f"{problem}. Nothing was written; export it again and repeat any edits",
+    ).advise(
+        f", or, to overwrite the changes, {HOW_TO_FORCE}. If the file is the desired state, "
+        "remove its '# stamp' lines"
     )
 
 

@@ -69,10 +69,8 @@ async def plan_undo(host: Host, revision: int) -> Draft:
 
 def too_large(revision: int) -> KvError:
     """Return the error for a revision whose inverse exceeds a transaction."""
-    return _impossible(
-        revision,
-        "its changes do not fit in one transaction. Restore their prefix with "
-        f"'kvstore revert --prefix PREFIX --to {revision - 1}'",
+    return _impossible(revision, "its changes do not fit in one transaction").advise(
+        f". Restore their prefix with 'kvstore revert --prefix PREFIX --to {revision - 1}'"
     )
 
 
@@ -83,8 +81,8 @@ async def changes_of(host: Host, revision: int) -> list[t.KeyChange]:
         response = await host.send(calls.REVISIONS, request)
     except KvError as error:
         if ErrorKind.COMPACTED.matches(error):
-            reason = "it is compacted; a policy with --keep-history keeps revisions revertible"
-            raise _impossible(revision, reason) from None
+            advice = "; a policy with --keep-history keeps revisions revertible"
+            raise _impossible(revision, "it is compacted").advise(advice) from None
         if ErrorKind.FUTURE_REVISION.matches(error):
             raise _impossible(revision, "it does not exist yet") from None
         raise

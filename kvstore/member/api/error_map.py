@@ -61,6 +61,11 @@ def error_fields(code: Code, message: str, hint: str = "") -> dict[str, Any]:
     return {"error": message, "message": message, "code": int(code), **_details(hint)}
 
 
+def cause_head(error: KvError) -> bytes:
+    """Return the header that tells the console how many characters precede a message's advice."""
+    return b"X-Kvstore-Cause-Length: %d\r\n" % len(error.cause) if error.cause else b""
+
+
 def _details(hint: str) -> dict[str, list[dict[str, str]]]:
     """Format a hint, if any, as the JSON ``details`` of a ``google.rpc.Status``."""
     if not hint:

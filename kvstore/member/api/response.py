@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from kvstore.errors import Code, KvError
-from kvstore.member.api.error_map import error_fields, error_status, header_text
+from kvstore.member.api.error_map import cause_head, error_fields, error_status, header_text
 from kvstore.member.rpc.context import CallContext
 
 CORS: Final = (
@@ -98,6 +98,7 @@ def error_response(error: KvError) -> HttpResponse:
     status, head = error_status(error), V3_HEAD
     if isinstance(error, HttpStatusError):
         status, head = error.status, V3_HEAD + error.head
+    head += cause_head(error)
     if status == 401:
         head += f"WWW-Authenticate: {header_text(error.message)}\r\n".encode()
     fields = error_fields(error.code, error.message, error.hint)

@@ -84,7 +84,7 @@ async def make_change(
     except KvError as error:
         if host.total > 1 and not ErrorKind.KEYS_CHANGED.matches(error):
             applied = f"{host.done} of {host.total} transactions were applied"
-            message = f"{error.message}; {applied}"
+            message = f"{error.cause or error.message}; {applied}"
             raise KvError(error.code, message, hint=error.hint, kind=error.kind) from None
         raise
     if request.dry_run:
@@ -118,7 +118,7 @@ async def _check_stamp(
         # Forcing the change also overrides its other rejection, so both are shown.
         rejection = response.rejection = response.rejection or t.Rejection(error.code)
         other = rejection.message and f". Its other problem: {rejection.message}"
-        rejection.message, rejection.is_forceable = error.message + other, True
+        rejection.message, rejection.is_forceable = (error.cause or error.message) + other, True
         rejection.kind = error.kind
 
 

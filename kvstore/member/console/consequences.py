@@ -59,9 +59,9 @@ async def _rejection(action: object, send: Send) -> str:
     """Check a grant here, because the page sends it through etcd's API, which is literal."""
     if isinstance(action, AuthRoleGrantPermissionRequest) and action.perm is not None:
         try:
-            await check_grant(send, action.perm, force="'kvstore role grant-permission --force'")
+            await check_grant(send, action.perm, force="--force")
         except KvError as error:
             if error.code is not Code.FAILED_PRECONDITION:
                 raise
-            return error.message
+            return error.cause or error.message
     return ""

@@ -28,6 +28,7 @@ lazy from kvstore.documents.parsing.reader import (
 lazy from kvstore.documents.planning.baseline import Stamp
 lazy from kvstore.member.console.consumer_keys import KEY_RULES
 lazy from kvstore.member.console.folder_rules import RULES
+lazy from kvstore.member.console.route_form import ROUTE_RULES
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
@@ -93,7 +94,7 @@ class Converter:
         return await self._run(lambda: _render(body), b"application/yaml")
 
     async def apply_rule(self, name: str, body: bytes) -> HttpResponse:
-        """Return the result of one of ``folder_rules.RULES`` or ``consumer_keys.KEY_RULES``.
+        """Return the result of one of ``RULES``, ``KEY_RULES`` or ``ROUTE_RULES``.
 
         Raises:
             KvError: The request or a file is invalid, or too many conversions are pending.
@@ -150,7 +151,7 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
 
 
 def _apply_rule(name: str, body: bytes) -> bytes:
-    rules = {**RULES, **KEY_RULES}
+    rules = {**RULES, **KEY_RULES, **ROUTE_RULES}
     if name not in rules:
         raise HttpStatusError(404, Code.NOT_FOUND, f"unknown conversion {name!r}")
     request_type, rule = rules[name]

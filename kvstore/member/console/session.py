@@ -121,6 +121,10 @@ class ConsoleSession:
         """Describe the session and extend it. The page calls this on user activity."""
         if caller.token is not None and self._service.user_of(caller):
             self._authorizer.sessions.use(caller.token)
+        return self.peek(caller)
+
+    def peek(self, caller: CallContext) -> HttpResponse:
+        """Describe the session without extending it. The page polls this for a changed role."""
         return HttpResponse(self._describe(caller), None, 200, HEAD)
 
     async def log_in(self, body: bytes, browser: Browser, caller: CallContext) -> HttpResponse:

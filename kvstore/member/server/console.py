@@ -9,6 +9,7 @@ from aiohttp import web
 
 from kvstore.changes.send import Send
 from kvstore.errors import Code, KvError
+from kvstore.member.api.error_map import cause_head
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.errors import error_fields, status_of
 from kvstore.member.console.command_login import CommandLogin
@@ -73,6 +74,7 @@ class Console:
             web.get("/", self._redirect),
             web.get(UI, self._redirect),
             web.route("*", UI + "/session", self._handle_session),
+            web.get(UI + "/permissions", self._permissions),
             login,
             web.get(SIGN_IN_PATH + "{issuer:.+}", self._return_from_provider),
             web.post(SIGN_IN_PATH + "{issuer:.+}", self._handle_sign_in),
@@ -111,6 +113,9 @@ class Console:
             raise HttpStatusError(405, Code.UNIMPLEMENTED, message, head)
         return Whole(response)
 
+    async def _permissions(self, request: web.Request) -> web.StreamResponse:
+        return Whole(self._session.peek(self._callers.of(request)))
+
     async def _handle_login(self, request: web.Request) -> web.StreamResponse:
         action, body = request.match_info["action"], await _body(request)
         caller = self._callers.nameless(request)
@@ -147,11 +152,8 @@ class Console:
             return Whole(await self._run("change", await _body(request), caller))
         except KvError as error:
             # REST's errors have the lines of a document.
-            return Whole(
-                HttpResponse(
-                    msgspec.json.encode(error_fields(error)), None, status_of(error), JSON_HEAD
-                )
-            )
+            body = msgspec.json.encode(error_fields(error))
+            return Whole(HttpResponse(body, None, status_of(error), JSON_HEAD + cause_head(error)))
 
     async def _run(self, name: str, body: bytes, caller: CallContext) -> HttpResponse:
         query = partial(_query, name, body, caller, self._backend)

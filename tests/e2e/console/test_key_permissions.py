@@ -65,6 +65,7 @@ def test_denied_key_shows_the_grant_command(auth_cluster: Cluster, open_page: Op
     page = open_page(auth_cluster.urls[0], "#/key/c")
     log_in(page, "ann")
     expect(page.get_by_text("ann cannot read the key c")).to_be_visible()
+    page.get_by_text("How an administrator can grant access").click()
     command = page.locator("pre").inner_text()
     assert command.endswith(" --user=root role grant-permission ann read c")
     program = f"{Path(sys.executable).parent}/{command}".replace("=root", "=root:root-secret")

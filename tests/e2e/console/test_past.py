@@ -162,7 +162,7 @@ def test_compacted_revision_links_to_the_oldest_available(
         client.compact(last - 1)
     page = open_page(cluster.urls[0], "#/past/past/")
     notice = page.get_by_text(f"History before revision {last - 1} was compacted")
-    expect(notice).to_contain_text("--keep-history 90d")
+    expect(notice).to_contain_text("set “Keep history for” in a policy")
     expect(notice).to_be_visible()
     open_history(page, last - 2)
     expect(page.get_by_text(f"Revision {last - 2} was compacted")).to_be_visible()

@@ -11,7 +11,7 @@ from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
-from tests.e2e.console.support import log_in_with_password, press
+from tests.e2e.console.support import log_in_with_password
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -89,10 +89,14 @@ def test_user_changes_their_password_and_stays_logged_in(
     log_in_with_password(page, "ann", "first")
     expect(page.get_by_text("Only root and a team's admins can view")).to_be_visible()
     page.get_by_role("link", name="Users").click()
-    new = ("New password", "second")
-    press(page, "Change your password…", ("Current password", "wrong"), new, done="Change")
-    expect(page.get_by_role("alert")).to_contain_text("The current password is wrong.")
-    press(page, "Change your password…", ("Current password", "first"), new, done="Change")
+    page.get_by_role("button", name="Change your password…").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("New password").fill("second")
+    dialog.get_by_label("Current password").fill("wrong")
+    page.keyboard.press("Enter")
+    expect(dialog.get_by_role("alert")).to_contain_text("The current password is wrong.")
+    dialog.get_by_label("Current password").fill("first")
+    page.keyboard.press("Enter")
     expect(page.get_by_text("Password changed")).to_be_visible()
     page.reload()
     expect(page.get_by_role("heading", level=1)).to_have_text("Permissions of ann")

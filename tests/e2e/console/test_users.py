@@ -114,7 +114,7 @@ def test_non_root_user_sees_only_their_own_permissions(
     for place, expected in (
         ("leases/", "Listing leases requires"),
         ("services/", "ada cannot read keys under services/"),
-        ("services/app", "Permission denied"),
+        ("services/app", "ada cannot read keys under services/app/"),
         ("gateway/", "You need read permission on gateway/members/"),
     ):
         page.goto(f"{one.urls[0]}/ui/#/{place}")

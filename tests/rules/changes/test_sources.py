@@ -93,7 +93,7 @@ def test_console_offers_to_force_an_import_without_a_slash(site):
     request = t.ChangeRequest(b"app", keys=source, for_console=True, returns_rejection=True)
     rejection = site.client.call(calls.CHANGE, request).rejection
     assert rejection.is_forceable
-    assert "Force this change" in rejection.message
+    assert rejection.message.endswith("use the prefix 'app/'")
 
 
 @rows(EMPTY_PREFIX, STALE_EXPORT, MISSING_SLASH)

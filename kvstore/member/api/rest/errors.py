@@ -8,8 +8,8 @@ from msgspec import UNSET
 
 from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import GENERAL_KINDS, Code, ErrorKind, KvError, UnknownOutcomeError, plain_kind
+from kvstore.member.api.error_map import cause_head, error_status, reason
 from kvstore.member.api.error_map import error_fields as common_fields
-from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import NO_CACHE, HttpResponse, HttpStatusError
 from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
@@ -210,6 +210,7 @@ def rest_error(error: KvError) -> HttpResponse:
     """Convert an error to an HTTP response."""
     status = status_of(error)
     head = JSON_HEAD + error.head if isinstance(error, HttpStatusError) else JSON_HEAD
+    head += cause_head(error)
     if status == 401:
         # Chromium reads only one challenge from each header line.
         head += b'WWW-Authenticate: Basic realm="kvstore"\r\nWWW-Authenticate: Bearer\r\n'

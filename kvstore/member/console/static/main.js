@@ -17,13 +17,16 @@ import { bytesOf } from "./lib/bytes.js";
 import { fill, h, loading } from "./lib/dom.js";
 import { untilReplaced } from "./lib/heartbeat.js";
 import { call, cluster, fetchJson, login, sleep } from "./lib/http.js";
+import { watchPermissions } from "./lib/permission_watch.js";
 import { currentRoute, link, navigate } from "./lib/router.js";
 import { readSession, session, touchSession } from "./lib/session.js";
 import { toggleTheme } from "./lib/theme.js";
+import { denied } from "./parts/denied.js";
 import { confirm } from "./parts/dialog.js";
 import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
+import { canAccessPrefix } from "./parts/prefix.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
 import { isForCommand } from "./parts/sign_in.js";
 import { SCREENS, menuItems } from "./screens.js";
@@ -153,8 +156,15 @@ async function open() {
     return;
   }
   const placeholder = loading();
-  content.after(placeholder);
-  await attempt(content, async () => {
+  // An error goes below the screen's form, so that the user can correct what they typed.
+  const failure = h("div");
+  content.after(placeholder, failure);
+  const explainFailure = (error) => {
+    content.classList.add("failed");
+    if (error.kind !== "permission_denied" || canAccessPrefix("read", route.key) || !content.querySelector("[name=prefix]")) throw error;
+    fill(failure, denied("read", route.key, { isPrefix: true }));
+  };
+  await attempt(failure, async () => {
     const screen = await load(route.screen);
     if (opened !== mine) return;
     if (definition.reads) showRollouts(content, definition.reads, mine.end.signal);
@@ -175,9 +185,29 @@ async function open() {
       guard: (hasChanges) => {
         mine.hasChanges = hasChanges;
       },
-    });
+    }).catch(explainFailure);
   });
   placeholder.remove();
+}
+
+/** Offer what the user's new permissions allow. The screen waits until it has no input that would be lost. */
+async function showNewPermissions() {
+  notify("Your permissions have changed");
+  showNavigation(currentRoute().screen);
+  setScreenShortcuts();
+  const outdated = opened;
+  while (opened === outdated && (opened?.hasChanges?.() || document.querySelector("dialog[open]"))) await sleep(UNSAVED_POLL_MS);
+  if (!opened || opened !== outdated) return;
+  opened.address = "";
+  await open();
+}
+
+function setScreenShortcuts() {
+  for (const { shortcut } of Object.values(SCREENS)) shortcuts.all.delete(`g ${shortcut}`);
+  for (const name of menuItems().flatMap((item) => item.tabs)) {
+    const { title, shortcut } = SCREENS[name];
+    shortcuts.all.set(`g ${shortcut}`, { does: title, run: () => navigate(link(name)) });
+  }
 }
 
 /** Put the notice about rollouts above a screen. It loads on demand, to keep the first page small. */
@@ -261,15 +291,13 @@ async function start() {
   showBar();
   reportReload();
   reloadWhenReplaced();
+  watchPermissions(showNewPermissions);
   addEventListener("hashchange", open);
   addEventListener("beforeunload", (event) => {
     if (opened?.hasChanges?.()) event.preventDefault();
   });
   for (const event of ["keydown", "pointerdown", "wheel"]) addEventListener(event, touchSession, { passive: true });
-  for (const name of menuItems().flatMap((item) => item.tabs)) {
-    const { title, shortcut } = SCREENS[name];
-    shortcuts.all.set(`g ${shortcut}`, { does: title, run: () => navigate(link(name)) });
-  }
+  setScreenShortcuts();
   shortcuts.all.set("/", { does: "search", run: () => bar.querySelector("input").focus() });
   shortcuts.all.set("t", { does: "toggle dark mode", run: toggleTheme });
   shortcuts.all.set("?", { does: "show this help", run: showHelp });

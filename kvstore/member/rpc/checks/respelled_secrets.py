@@ -141,9 +141,8 @@ async def check_stored_spellings(
                 key = each.key if may_read(each.key) else HIDDEN_LAYER
                 raise ErrorKind.INVALID_POLICY.detailed(
                     f"{key_text(key)} sets the same property as {key_text(secret)}, and would "
-                    f"stay unmasked; {masking_advice(key)}. If its value is no secret, pass "
-                    "--force"
-                )
+                    "stay unmasked"
+                ).advise(f"; {masking_advice(key)}. If its value is no secret, pass --force")
 
 
 def _moved(key: bytes, layers: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:

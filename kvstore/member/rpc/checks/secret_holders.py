@@ -31,8 +31,8 @@ async def check_secret_policy(
         if record is None or not _may_expose(store, key, record.value, current_hint(store, key)):
             continue
         if problem := await _problem(checker, client, t.PutRequest(key, record.value), [prefix]):
-            raise ErrorKind.INVALID_POLICY.detailed(
-                f"{problem}. If that value is no secret, pass --force"
+            raise ErrorKind.INVALID_POLICY.detailed(problem).advise(
+                ". If that value is no secret, pass --force"
             )
 
 

@@ -142,6 +142,5 @@ def _count(store: Store, prefix: bytes) -> int:
 def _exceeded(team: str, limit: str, allowed: str, advice: str) -> KvError:
     name = team.removesuffix(".")
     return ErrorKind.TEAM_LIMIT_EXCEEDED.detailed(
-        f"team {escape_text(name)} may have {allowed}; {advice}, or ask root to run "
-        f"'kvstore team add {command(name)} --limit {limit}=NUMBER'"
-    )
+        f"team {escape_text(name)} may have {allowed}; {advice}"
+    ).advise(f", or ask root to run 'kvstore team add {command(name)} --limit {limit}=NUMBER'")

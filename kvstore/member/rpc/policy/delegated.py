@@ -92,8 +92,8 @@ def check_overriding_policies(
     ]
     if conflicts:
         raise ErrorKind.POLICY_NEEDS_FORCE.detailed(
-            f"{some_of(conflicts)}; change or delete that first, or pass --force to exempt its keys"
-        )
+            f"{some_of(conflicts)}; change or delete that first"
+        ).advise(", or pass --force to exempt its keys")
 
 
 def takeover_warnings(policy: t.Policy | None, old: t.Policy | None) -> list[str]:

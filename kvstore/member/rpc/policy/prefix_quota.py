@@ -55,8 +55,8 @@ def quota_exceeded(
         full,
         cost,
         f"{key_text(full.prefix)} uses {policies.size_of(full.prefix)} of {full.quota_bytes} "
-        f"bytes, and the write needs {cost}; {advice}",
-    )
+        f"bytes, and the write needs {cost}",
+    ).advise(f"; {advice}")
 
 
 def low_quota_warning(policy: Policy, used_bytes: int) -> str:

@@ -37,8 +37,8 @@ def mark_stored_losses(
 def require_force(request: t.PolicyChangeRequest, losses: list[t.PolicyLoss]) -> None:
     """Raise POLICY_NEEDS_FORCE if a change affects stored data, and is not forced."""
     if not request.force and (reasons := [each.needs_force for each in losses if each.needs_force]):
-        advice = "to do that, pass --force (force in REST, Python and Policies/Change)"
-        raise ErrorKind.POLICY_NEEDS_FORCE.detailed(f"{', and '.join(reasons)}; {advice}")
+        advice = "; to do that, pass --force (force in REST, Python and Policies/Change)"
+        raise ErrorKind.POLICY_NEEDS_FORCE.detailed(", and ".join(reasons)).advise(advice)
 
 
 def policies_after(policies: PolicyTable, prefix: bytes, policy: t.Policy | None) -> PolicyTable:

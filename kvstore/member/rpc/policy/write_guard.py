@@ -328,6 +328,5 @@ def stored_file(store: Store, key: bytes) -> bytes:
 def _allow_without_message(policy: t.Policy) -> None:
     if policy.require_message:
         raise ErrorKind.MESSAGE_REQUIRED.detailed(
-            f"say why you change keys under {key_text(policy.prefix)}, with -m, "
-            "the X-Kvstore-Message header or message="
-        )
+            f"say why you change keys under {key_text(policy.prefix)}"
+        ).advise(", with -m, the X-Kvstore-Message header or message=")

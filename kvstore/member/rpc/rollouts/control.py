@@ -598,14 +598,12 @@ class RolloutControl:
         if untried or not any(instance.affected for instance in status.instances):
             subject = untried or f"the changed keys under {text_of(rollout.prefix)}"
             policies, advice = self._access.backend.machine.policies, ""
+            problem = f"no instance reports that it reads {subject}; start the instances"
             if rollout.needs_approval:
-                advice = ", or use steps 'none' if they do not report"
+                problem += ", or use steps 'none' if they do not report"
             elif any(policies.rollout_policy(each.key) for each in rollout.changes):
                 advice = ", or as root apply the keys with --emergency if they cannot start"
-            raise KvError(
-                Code.FAILED_PRECONDITION,
-                f"no instance reports that it reads {subject}; start the instances{advice}",
-            )
+            raise KvError(Code.FAILED_PRECONDITION, problem).advise(advice)
 
     async def _forecast(self, rollout: t.Rollout, identity: Identity) -> list[str]:
         """Return the warnings about a new rollout, and reject it if it cannot get its traffic."""

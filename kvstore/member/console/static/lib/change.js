@@ -1,5 +1,6 @@
 // Changes to keys, which the node's engine plans, checks and commits; see kvstore/types/changes.py.
 
+import { reasonOf } from "./advice.js";
 import { fromBase64, toBase64 } from "./bytes.js";
 import { ApiError, fetchJson, sleep } from "./http.js";
 import { nameOf } from "./listing.js";
@@ -66,15 +67,15 @@ export function batchOf(entries) {
 export async function planChange(request, signal) {
   const json = { returns_rejection: true, ...request, reveal: true, dry_run: true, undecided: true };
   const { changes = [], notices = [], ...plan } = await fetchJson("POST", PATH, { json, reads: true, signal });
-  if (plan.rejection && !request.batch && !changes.length) throw new ApiError(409, { title: "This change is rejected", message: reasonOf(plan.rejection), kind: plan.rejection.kind });
+  if (plan.rejection && !request.batch && !changes.length) throw rejectionError(plan.rejection);
   return { ...plan, notices, entries: link(changes.map(entryOf)) };
 }
 
 /**
- * Return the text of a rejection.
+ * Return the error for a rejection that the user cannot override.
  * @param {Message} rejection
  */
-export const reasonOf = ({ message, hint }) => [message.replace(/^(kvstore|etcdserver): /, ""), hint].filter(Boolean).join(". ");
+export const rejectionError = ({ kind, message, hint }) => new ApiError(409, { title: "This change is rejected", detail: reasonOf({ message, hint }), kind, message, hint });
 
 /**
  * @param {Message} change

@@ -1,5 +1,7 @@
 // Requests to the node that served this page. Reads are retried until the node and the cluster respond.
 
+import { reasonOf, titleOf } from "./advice.js";
+
 const PAUSE_MS_MIN = 100;
 const PAUSE_MS_MAX = 2000;
 const UNREACHABLE_PAUSE_MS_MIN = 500;
@@ -47,6 +49,9 @@ const ETCD_KINDS = new Map([
   ["etcdserver: user name not found", "user_not_found"],
 ]);
 
+/** Details may follow one of etcd's messages, after a colon. */
+const etcdKind = (message) => Array.from(ETCD_KINDS).find(([text]) => `${message}: `.startsWith(`${text}: `))?.[1] ?? "";
+
 /** Return whether an error means that the requested history is gone. */
 export const isHistoryGone = (error) => error.kind === "compacted" || error.kind === "not_retained";
 
@@ -57,8 +62,13 @@ export class ApiError extends Error {
     this.status = status;
     this.fields = fields;
     this.detail = fields.detail && fields.detail !== this.message ? fields.detail : fields.title && fields.message;
-    this.kind = fields.kind ?? ETCD_KINDS.get(fields.message) ?? "";
     this.serverMessage = fields.message ?? "";
+    this.kind = fields.kind ?? etcdKind(this.serverMessage);
+    this.hint = fields.hint ?? fields.details?.[0]?.message ?? "";
+    if (titleOf(this.kind)) {
+      this.detail = reasonOf({ kind: this.kind, message: this.serverMessage, hint: this.hint });
+      this.message = titleOf(this.kind);
+    }
   }
 }
 
@@ -181,7 +191,11 @@ async function failureOf(response) {
     title: "The node is not responding",
     detail: "The write may have been applied, or may still be, even while you see the old value.",
   };
-  const failure = new ApiError(response.status, response.status ? await response.json().catch(() => ({})) : silent);
+  const fields = response.status ? await response.json().catch(() => ({})) : silent;
+  const causeLength = Number(response.headers.get("X-Kvstore-Cause-Length"));
+  // The rest of the message, and the hint, are advice for commands and programs.
+  if (causeLength && fields.message) Object.assign(fields, { message: Array.from(fields.message).slice(0, causeLength).join(""), detail: "", details: [] });
+  const failure = new ApiError(response.status, fields);
   failure.revision = Number(response.headers.get("X-Kvstore-Revision"));
   return failure;
 }

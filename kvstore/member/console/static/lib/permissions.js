@@ -1,8 +1,8 @@
 // Users, roles and permissions: descriptions and access checks.
 
-import { bytesOf, compare, concat, equal, fromBase64, printable } from "./bytes.js";
+import { bytesOf, compare, concat, equal, fromBase64, printable, startsWith, textOf } from "./bytes.js";
 import { fetchJson } from "./http.js";
-import { endOf, isOpen, session } from "./session.js";
+import { endOf, isOpen, permitted, session } from "./session.js";
 
 export const ROOT = "root";
 
@@ -41,6 +41,15 @@ export function describeRange({ key, end }) {
 }
 
 export const kindsOf = ({ type, kinds }) => (type === "ADMIN" ? "administer" : kinds.join(" and "));
+
+/** Return the prefixes that the user's roles allow to read or write, ignoring root. */
+export const permittedPrefixes = (what) => permitted(what).filter(({ first, end }) => end && equal(endOf(first), end)).map(({ first }) => first);
+
+/** Return the start of the names that the user may write under a folder, such as a team's "shop."; "" if any will do. */
+export function ownPrefix(folder) {
+  const own = permittedPrefixes("write").find((prefix) => startsWith(prefix, bytesOf(folder)));
+  return own ? (textOf(own)?.slice(folder.length) ?? "") : "";
+}
 
 /** Return the range for a single key or a prefix. */
 export function rangeOf(text, isPrefix) {

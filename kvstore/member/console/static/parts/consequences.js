@@ -2,8 +2,9 @@
 //
 // An action is {path, json} for the /v3 call that is about to be made, or {request} for a change to keys.
 
+import { reasonOf } from "../lib/advice.js";
 import { fromBase64 } from "../lib/bytes.js";
-import { planChange, reasonOf } from "../lib/change.js";
+import { planChange } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { ApiError, fetchJson } from "../lib/http.js";
 import { skippedList } from "./bulk/preview.js";
@@ -54,7 +55,7 @@ async function check({ request, path, json }, signal) {
 export function consequences(action) {
   const element = h("div.consequences", { "aria-live": "polite" }, h("p.quiet", {}, "Checking the consequences…"));
   const checked = (action.plan ? Promise.resolve(action.plan) : check(action, AbortSignal.timeout(CHECK_MS))).catch((error) => {
-    if (action.request && REJECTING.includes(error.status)) return { notices: [], rejection: { message: error.serverMessage || error.message, hint: error.fields.hint } };
+    if (action.request && REJECTING.includes(error.status)) return { notices: [], rejection: { kind: error.kind, message: error.serverMessage || error.message, hint: error.hint } };
     return { notices: [{ level: "warning", text: `cannot check the consequences: ${error.detail || error.message}` }] };
   });
   const warned = checked.then((plan) => {

@@ -2,7 +2,9 @@
 
 import { h, keyedList, setText } from "../lib/dom.js";
 import { docsReference } from "../lib/format.js";
-import { command } from "../lib/snippets.js";
+import { ROOT } from "../lib/permissions.js";
+import { session } from "../lib/session.js";
+import { command, commandAs } from "../lib/snippets.js";
 import { copyButton } from "./copy_as.js";
 
 /** Create a list whose findings stay open, and keep their focus, while their text changes. */
@@ -14,7 +16,7 @@ export function findingList() {
 
 function finding() {
   const [title, advice, code, runbook] = [h("summary"), h("p"), h("code"), h("p.quiet")];
-  const fix = h("p.command", {}, code, copyButton(() => code.textContent));
+  const fix = h("p.command", {}, needsAdministrator() ? "An administrator can run:" : null, code, copyButton(() => code.textContent));
   const element = h("details", {}, title, advice, fix, runbook);
   return {
     element,
@@ -29,8 +31,14 @@ function finding() {
   };
 }
 
-/** Add this node's endpoint and the user to a kvstore command, so that it works from anywhere. */
-const withEndpoint = (line) => (line.startsWith("kvstore ") ? command(line.slice("kvstore ".length), []) : line);
+const needsAdministrator = () => session.current.authentication && !session.current.is_root;
+
+/** Add this node's endpoint and a user who may run it to a kvstore command, so that it works from anywhere. */
+function withEndpoint(line) {
+  if (!line.startsWith("kvstore ")) return line;
+  const words = line.slice("kvstore ".length);
+  return needsAdministrator() ? commandAs(ROOT, words, []) : command(words, []);
+}
 
 /** Pair problems with unique keys, numbering those of the same kind and member. */
 function withKeys(problems) {

@@ -1,9 +1,11 @@
 // The advice that follows a note about compacted history.
 
 import { h } from "../lib/dom.js";
+import { link } from "../lib/router.js";
+import { managesPolicies } from "../lib/session.js";
 
 export const keepHistoryAdvice = () => [
-  " To keep more from now on, run ",
-  h("code", {}, "kvstore policy set PREFIX --keep-history 90d"),
+  ` To keep more from now on, ${managesPolicies() ? "set" : "ask an administrator to set"} “Keep history for” in a `,
+  h("a", { href: link("policies") }, "policy"),
   ".",
 ];

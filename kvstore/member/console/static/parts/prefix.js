@@ -2,6 +2,7 @@
 
 import { bytesOf, compare, equal, printable, startsWith } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
+import { permittedPrefixes } from "../lib/permissions.js";
 import { link, navigate } from "../lib/router.js";
 import { can, endOf, isOpen, permitted } from "../lib/session.js";
 import { denied } from "./denied.js";
@@ -29,20 +30,19 @@ export function readableRanges(prefix) {
 
 /**
  * Return true if the user can read the route's whole prefix. Otherwise redirect to the readable prefix inside it, or
- * list the choices in `view`.
+ * show the prefix field and the choices in `view`.
  */
 export function requireReadAccess(view, route) {
   if (canAccessPrefix("read", route.key)) return true;
-  const parts = permitted("read")
-    .filter(({ first, end }) => end && compare(endOf(first), end) === 0 && startsWith(first, route.key))
-    .map(({ first }) => first);
+  const parts = permittedPrefixes("read").filter((prefix) => startsWith(prefix, route.key));
   const query = Object.fromEntries(route.query);
   if (parts.length === 1) {
     navigate(link(route.screen, parts[0], query), { replace: true });
     return false;
   }
   const choice = parts.map((part) => h("li", {}, h("a.mono", { href: link(route.screen, part, query) }, printable(part))));
-  fill(view, parts.length ? [h("p", {}, "You can read only some of these keys. Choose a prefix:"), h("ul", {}, choice)] : denied("read", route.key, { isPrefix: true }));
+  const form = prefixForm(route.key, (prefix) => link(route.screen, prefix, query));
+  fill(view, form, parts.length ? [h("p", {}, "You can read only some of these keys. Choose a prefix:"), h("ul", {}, choice)] : denied("read", route.key, { isPrefix: true }));
   return false;
 }
 

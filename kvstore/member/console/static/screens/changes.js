@@ -15,7 +15,7 @@ import { denied } from "../parts/denied.js";
 import { attempt } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 import { poll } from "../parts/poll.js";
-import { canAccessSome, prefixField } from "../parts/prefix.js";
+import { canAccessSome, prefixField, prefixForm } from "../parts/prefix.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { revisionRow } from "../parts/revision_row.js";
 import { undoAction } from "./changes_undo.js";
@@ -38,7 +38,7 @@ export async function open({ view, route, signal, title, shortcut, guard }) {
   const { key: prefix, query } = route;
   title(prefix.length ? `History of ${printable(prefix)}` : "History");
   if (!canAccessSome("read", prefix)) {
-    fill(view, denied("read", prefix, { isPrefix: true }));
+    fill(view, prefixForm(prefix, (other) => link("changes", other, Object.fromEntries(query))), denied("read", prefix, { isPrefix: true }));
     return;
   }
   guard(isRunning);

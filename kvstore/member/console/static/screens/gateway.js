@@ -4,15 +4,15 @@ import { bytesOf, fromBase64, printable, toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { readGateways } from "../lib/gateways.js";
 import { fetchJson } from "../lib/http.js";
-import { link } from "../lib/router.js";
+import { link, navigate } from "../lib/router.js";
 import { can, endOf } from "../lib/session.js";
 import { command, curl, shell } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
 import { attempt } from "../parts/notice.js";
 import { emptyState, table } from "../parts/table.js";
 import { poll } from "../parts/poll.js";
-import { canAccessSome, readableRanges } from "../parts/prefix.js";
-import { CONSUMERS, ROUTES, addKey, createConsumer, createRoute } from "./gateway_edit.js";
+import { canAccessPrefix, canAccessSome, readableRanges } from "../parts/prefix.js";
+import { CONSUMERS, ROUTES, addKey, consumerName, createConsumer, createRoute, editRoute, showKeys } from "./gateway_edit.js";
 import { issuerLink, renderExplanation, routeLink, serviceLink } from "./gateway_explain.js";
 
 export const styles = ["parts/table.css", "screens/gateway.css"];
@@ -33,11 +33,11 @@ export async function open({ view, route, signal, shortcut }) {
   const question = explainForm(route.query, signal);
   const gateways = gatewayTable(signal);
   const readDocuments = sharedRead(signal);
-  const routes = routeTable(readDocuments, signal);
   const issuers = issuerTable(readDocuments, signal);
   const failure = h("div");
   // A failed change may still have been applied, so the lists are read again in any case.
   const run = (work) => attempt(failure, () => work(signal).finally(() => Promise.all([routes.read(), consumers.read()])));
+  const routes = routeTable(readDocuments, run, signal);
   const consumers = consumerTable(run, signal);
   const create = (folder, text, work) => (canAccessSome("write", bytesOf(folder)) ? h("div.buttons", {}, h("button", { type: "button", on: { click: () => run(work) } }, text)) : null);
   shortcut("e", "explain a request", () => question.first.focus());
@@ -172,10 +172,9 @@ function ejectedInstance(key, fault) {
 
 function noGateway(gateways) {
   if (gateways === null) return emptyState(h("p", {}, "You need read permission on gateway/members/, where gateways publish their status."));
-  return emptyState(
-    h("p", {}, "No gateway is running, or none can reach the store and write to gateway/members/. A gateway routes requests to healthy instances by service name. To start one:"),
-    h("pre", {}, command("gateway", [])),
-  );
+  const about = "No gateway is running, or none can reach the store and write to gateway/members/. A gateway routes requests to healthy instances by service name.";
+  if (!canAccessPrefix("read", bytesOf("gateway/"))) return emptyState(h("p", {}, `${about} An administrator can start one.`));
+  return emptyState(h("p", {}, `${about} To start one:`), h("pre", {}, command("gateway", [])));
 }
 
 // --- Routes ------------------------------------------------------------------------------------
@@ -186,11 +185,20 @@ function sharedRead(signal) {
   return () => (pending ??= fetchJson("GET", "/v1/gateway/routes", { signal }).finally(() => (pending = null)));
 }
 
-function routeTable(readDocuments, signal) {
-  return liveTable("Routes", ROUTE_COLUMNS, 5 * POLL_MS, signal, async () => {
+function routeTable(readDocuments, run, signal) {
+  return liveTable("Routes", [...ROUTE_COLUMNS, ""], 5 * POLL_MS, signal, async () => {
     const { routes } = await readDocuments();
-    return routes.length ? routes.map(routeRow) : noRoute();
+    return routes.length ? routes.map((route) => editableRouteRow(route, run)) : noRoute();
   });
+}
+
+/** Add an Edit button to a route's row. An invalid route may not fit the form, so its document opens instead. */
+function editableRouteRow(route, run) {
+  const row = routeRow(route);
+  const key = bytesOf(ROUTES + route.name);
+  const click = () => (route.problem ? navigate(link("key", key, { edit: 1 })) : run((signal) => editRoute(route.name, signal)));
+  const button = () => h("div.actions", {}, h("button.small", { type: "button", "aria-label": `Edit the route ${printable(route.name)}`, on: { click } }, "Edit…"));
+  return { ...row, cells: () => [...row.cells(), can("write", key) ? button() : null] };
 }
 
 export function routeRow(route) {
@@ -239,10 +247,7 @@ function callersOf(route) {
 }
 
 function noRoute() {
-  return emptyState(
-    h("p", {}, "No routes. Services are reachable by name without them; add a route to configure hosts, versions, limits or consumers."),
-    h("pre", {}, curl("PUT", "/v1/kv/gateway/routes/shop", { body: "host: shop.example.com\npath: /api/*\nservice: shop" })),
-  );
+  return emptyState(h("p", {}, "No routes. Services are reachable by name without them; a route configures hosts, versions, limits or consumers."));
 }
 
 // --- Consumers ---------------------------------------------------------------------------------
@@ -263,14 +268,14 @@ function consumerTable(run, signal) {
 }
 
 function consumerRow(key, run) {
-  const name = printable(key).slice(CONSUMERS.length);
-  const add = () => run((signal) => addKey(key, signal));
+  const name = consumerName(key);
+  const button = (text, label, work) => h("button.small", { type: "button", "aria-label": `${label} ${name}`, on: { click: () => run((signal) => work(key, signal)) } }, text);
   return {
     id: toBase64(key),
     signature: "",
     cells: () => [
       h("a", { href: link("key", key) }, name),
-      can("write", key) ? h("div.actions", {}, h("button.small", { type: "button", "aria-label": `Add a key to ${name}`, on: { click: add } }, "Add a key…")) : null,
+      h("div.actions", {}, button("Keys…", "Keys of", showKeys), can("write", key) ? button("Add a key…", "Add a key to", addKey) : null),
     ],
   };
 }
@@ -301,6 +306,7 @@ function issuerCells(issuer) {
 }
 
 function noIssuer() {
+  if (!can("write", bytesOf("gateway/issuers/sso"))) return emptyState(h("p", {}, "No issuers."));
   return emptyState(
     h("p", {}, "No issuers. Add one to accept JWTs, or to let your own auth service admit requests:"),
     h("pre", {}, curl("PUT", "/v1/kv/gateway/issuers/sso", { body: "service: auth\npath: /verify\ngroups: [staff]" })),

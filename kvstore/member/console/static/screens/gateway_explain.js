@@ -4,12 +4,18 @@ import { bytesOf, printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { link } from "../lib/router.js";
+import { can } from "../lib/session.js";
 
 const REASONS_SHOWN = 20;
 
 export const serviceLink = (name) => h("a", { href: link("services", bytesOf(name)) }, printable(name));
-export const routeLink = (name) => h("a", { href: link("key", bytesOf(`gateway/routes/${name}`)) }, printable(name));
-export const issuerLink = (name) => h("a", { href: link("key", bytesOf(`gateway/issuers/${name}`)) }, printable(name));
+export const routeLink = (name) => documentLink("gateway/routes/", name);
+export const issuerLink = (name) => documentLink("gateway/issuers/", name);
+
+function documentLink(folder, name) {
+  const key = bytesOf(folder + name);
+  return can("read", key) ? h("a", { href: link("key", key) }, printable(name)) : printable(name);
+}
 
 export function renderExplanation(explanation) {
   return h(

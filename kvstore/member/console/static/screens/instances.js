@@ -5,8 +5,9 @@ import { fill, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
 import { displayName, isInProgress, registrationOf, rolloutsPath } from "../lib/rollouts.js";
+import { ownPrefix } from "../lib/permissions.js";
 import { link } from "../lib/router.js";
-import { command, curl } from "../lib/snippets.js";
+import { command, curl, shell } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
 import { poll } from "../parts/poll.js";
 import { prefixForm } from "../parts/prefix.js";
@@ -74,7 +75,7 @@ function instanceList() {
   const further = h("div.quiet");
   const empty = emptyState(
     h("p", {}, "No instance reports. Python services report through db.settings(…, instance=NAME), and any other program through:"),
-    h("pre", {}, `${command("run", ["--prefix=config/shop/"])} -- ./server`),
+    h("pre", {}, `${command("run", [`--prefix=${shell(`config/${ownPrefix("config/")}web/`)}`])} -- ./server`),
   );
   empty.hidden = true;
   let all = [];

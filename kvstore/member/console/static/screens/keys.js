@@ -5,11 +5,12 @@
 import { bytesOf, concat, printable, textOf } from "../lib/bytes.js";
 import { fill, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
+import { ApiError } from "../lib/http.js";
 import { pathTo } from "../lib/level.js";
 import { RESERVED, isReserved } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl, program, python, shell } from "../lib/snippets.js";
-import { separator as usualSeparator } from "../lib/session.js";
+import { can, separator as usualSeparator } from "../lib/session.js";
 import { kvPath } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
 import { canAccessPrefix, canAccessSome } from "../parts/prefix.js";
@@ -180,12 +181,16 @@ async function newKey({ base, prefix }) {
   const start = isText ? (textOf(prefix) ?? textOf(base)) : "";
   const label = isText ? "Name" : `Name under ${printable(base)}`;
   const input = h("input.mono", { name: "key", value: start, required: true, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
-  const confirmed = showDialog("New key", h("label", {}, label, input), [{ text: "Continue", value: true }]);
+  const run = () => {
+    const key = isText ? bytesOf(input.value) : concat(base, bytesOf(input.value));
+    if (!can("write", key)) throw new ApiError(403, { kind: "permission_denied", hint: `You cannot write ${printable(key)}` });
+    return key;
+  };
+  const confirmed = showDialog("New key", h("label", {}, label, input), [{ text: "Continue", run }]);
   input.focus();
   input.setSelectionRange(start.length, start.length);
-  if (!(await confirmed)) return;
-  const typed = bytesOf(input.value);
-  navigate(link("key", isText ? typed : concat(base, typed), { new: 1 }));
+  const key = await confirmed;
+  if (key) navigate(link("key", key, { new: 1 }));
 }
 
 /** Build the menu of actions on the listed keys, so its prefix includes the filter. */

@@ -71,10 +71,11 @@ async function openList({ view, route, signal, shortcut }) {
   };
   const list = poll(LIST_POLL_MS, signal, read);
   const field = finder();
+  const snippets = copyAs(listSnippets(skip));
   shortcut("i", "find a lease by ID", () => field.querySelector("input").focus());
   fill(
     view,
-    h("div.toolbar", {}, summary, h("div.end", {}, field, copyAs(listSnippets(skip)))),
+    h("div.toolbar", {}, summary, h("div.end", {}, field, snippets)),
     h("div", {}, list.element, " ", times.element),
     rows.element,
     empty,
@@ -84,6 +85,8 @@ async function openList({ view, route, signal, shortcut }) {
     await list.refresh();
   } catch (error) {
     if (error.status !== 403) throw error;
+    snippets.remove();
+    list.element.remove();
     fill(empty, listDenied());
   }
 }
@@ -102,8 +105,8 @@ function listSnippets(skip) {
   };
 }
 
-function finder() {
-  const input = h("input.mono", { name: "lease", placeholder: "0x… or decimal", size: 18, required: true });
+function finder(value = "") {
+  const input = h("input.mono", { name: "lease", value, placeholder: "0x… or decimal", size: 18, required: true });
   const submit = (event) => {
     event.preventDefault();
     navigate(linkTo(input.value.trim()));
@@ -113,6 +116,7 @@ function finder() {
 
 function none(all) {
   if (all) return emptyState(h("p", {}, "This page is now empty. ", h("a", { href: link("leases") }, "Go to the first page")));
+  if (!can("write", bytesOf("alive/web-1"))) return emptyState(h("p", {}, "There are no leases."));
   return emptyState(
     h("p", {}, "There are no leases. To create a key that expires:"),
     h("pre", {}, `${curl("PUT", "/v1/kv/alive/web-1?ttl=30s", { body: "10.0.0.7:8080" })}`),
@@ -154,9 +158,17 @@ function shownKeys(keys, more, lease) {
 
 async function openLease(id, { view, signal, title, shortcut }) {
   title(`Lease ${id}`);
-  const result = await read(id, signal);
+  fill(view, finder(id));
+  let result;
+  try {
+    result = await read(id, signal);
+  } catch (error) {
+    if (error.kind !== "permission_denied") throw error;
+    view.append(emptyState(h("p", {}, "This lease has keys that you may not read, so its details are hidden.")));
+    return;
+  }
   if (!result) {
-    fill(view, notFound(id));
+    view.append(notFound(id));
     return;
   }
   title(`Lease ${result.hex}`);

@@ -1,11 +1,11 @@
 // The Policies screen: #/policies/PREFIX lists them, and ?do=show, edit or new opens one.
 
-import { bytesOf, pathOf, toBase64 } from "../lib/bytes.js";
+import { bytesOf, pathOf, startsWith, toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { plural, size } from "../lib/format.js";
 import { deletePolicy, readPolicies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
-import { canChangePolicy, managesPolicies, session } from "../lib/session.js";
+import { administered, canChangePolicy, managesPolicies, session } from "../lib/session.js";
 import { command, curl } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
 import { readOnly } from "../parts/denied.js";
@@ -25,7 +25,7 @@ export async function open(context) {
   const policy = policies.get(route.key);
   if (policy ? canChangePolicy(policy) && ["new", "edit"].includes(action) : managesPolicies() && action === "new") {
     title(policy ? `Edit the policy of ${prefixName(route.key)}` : "New policy");
-    const form = new PolicyForm(route.key, policy, signal);
+    const form = new PolicyForm(policy ? route.key : startingPrefix(route.key), policy, signal);
     guard(() => form.hasChanges());
     fill(view, form.element);
     form.focus();
@@ -34,6 +34,12 @@ export async function open(context) {
   } else {
     showList(context, policies);
   }
+}
+
+/** Start a new policy at a prefix that the user administers, such as a team's "config/shop.". */
+function startingPrefix(prefix) {
+  if (session.current.is_root || administered().some((own) => startsWith(prefix, own))) return prefix;
+  return administered().find((own) => startsWith(own, prefix)) ?? administered()[0] ?? prefix;
 }
 
 function showList({ view, route, title, shortcut }, all) {

@@ -1,5 +1,6 @@
 // The form that creates or edits a policy. Existing values are checked before it is saved.
 
+import { reasonOf } from "../lib/advice.js";
 import { fill, h } from "../lib/dom.js";
 import { decodeText } from "../lib/files/decode.js";
 import { size } from "../lib/format.js";
@@ -123,10 +124,21 @@ export class PolicyForm {
     return setPolicy(policy, { ...options, rules, signal: this.signal });
   }
 
+  /** Make a dry run. An objection that can be forced becomes a loss, which the user must confirm. */
+  async #preview(policy) {
+    try {
+      return await this.#send(policy, { dryRun: true });
+    } catch (error) {
+      if (!["policy_needs_force", "invalid_policy"].includes(error.kind)) throw error;
+      const report = await this.#send(policy, { dryRun: true, force: true });
+      return { ...report, losses: [reasonOf({ message: error.serverMessage }), ...report.losses], needsForce: true };
+    }
+  }
+
   /** Show the existing values that violate a policy and the rules that keys would lose, and return them. */
   async #check(policy = this.#policy()) {
     fill(this.report, h("p.quiet", {}, "Checking existing values"));
-    const report = await this.#send(policy, { dryRun: true });
+    const report = await this.#preview(policy);
     const losses = [...report.losses, ...report.warnings].map((text) => h("p", {}, text));
     if (!report.violations.length) {
       fill(this.report, h("p.good", {}, "No existing value violates this policy."), losses);

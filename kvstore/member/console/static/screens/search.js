@@ -10,6 +10,7 @@ import { command, curl, program, python } from "../lib/snippets.js";
 import { kvPath } from "../lib/store.js";
 import { prefixField } from "../parts/prefix.js";
 import { copyAs } from "../parts/copy_as.js";
+import { denied } from "../parts/denied.js";
 import { errorBox } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 
@@ -127,7 +128,8 @@ function results(search, signal) {
       if (signal.aborted || running !== mine) return;
       const examined = reached.of ? `${count(reached.searched)} of ${plural(reached.of, "key")}` : "the first keys";
       fill(state, `${resultCount(hits.items.length)} in ${examined}`, mine.signal.aborted ? ": canceled" : "");
-      if (!mine.signal.aborted) fill(end, errorBox(error));
+      if (error.kind === "permission_denied") fill(state);
+      if (!mine.signal.aborted) fill(end, error.kind === "permission_denied" ? denied("read", search.prefix, { isPrefix: true }) : errorBox(error));
     }
     progress.hidden = true;
     button.hidden = true;

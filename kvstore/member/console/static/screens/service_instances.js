@@ -1,10 +1,10 @@
 // A service's instances, their status, and graceful draining.
 
-import { bytesOf, printable, toBase64 } from "../lib/bytes.js";
+import { bytesOf, printable } from "../lib/bytes.js";
 import { fill, h, loading, setText } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { readGateways } from "../lib/gateways.js";
-import { call, fetchJson } from "../lib/http.js";
+import { fetchJson } from "../lib/http.js";
 import { instanceOf, readHealth, stateOf } from "../lib/instances.js";
 import { link } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
@@ -12,12 +12,12 @@ import { can } from "../lib/session.js";
 import { kvPath } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
-import { confirmIfWarned } from "../parts/consequences.js";
-import { attempt, notify } from "../parts/notice.js";
+import { attempt } from "../parts/notice.js";
 import { emptyState, noWrap, pagination, table } from "../parts/table.js";
 import { countdown, updateCountdowns } from "../parts/countdown.js";
 import { poll } from "../parts/poll.js";
 import { TRAFFIC_COLUMNS, trafficCells, trafficText } from "../parts/traffic.js";
+import { setDraining } from "./drain.js";
 
 const PAGE = 100;
 const GATEWAY_POLL_MS = 2000;
@@ -54,17 +54,7 @@ export async function showInstances(view, prefix, { route, signal, latest }) {
     await times.refresh();
     return result.revision;
   };
-  const drain = async (instance, draining) => {
-    // For traffic, draining an instance is the same as deleting it.
-    const removal = { request: { batch: { success: [{ request_delete_range: { key: toBase64(instance.bytes) } }] }, force: true } };
-    if (draining && !(await confirmIfWarned(removal, `Drain ${printable(instance.name)}?`, "Drain"))) return;
-    await attempt(failure, async () => {
-      const path = `/v1/services/${encodeURIComponent(instance.service)}/${encodeURIComponent(instance.name)}`;
-      await call("PUT", `${path}?draining=${draining}`);
-      notify(draining ? `Draining ${instance.name}` : `${instance.name} is serving again`);
-      await read();
-    });
-  };
+  const drain = (instance, draining) => attempt(failure, () => setDraining(instance, draining, signal).then(read));
   fill(
     view,
     h("div.toolbar", {}, h("h2", {}, "Instances"), summary, poller.element, times.element, h("div.end", {}, copyAs(snippetsOf(name)))),

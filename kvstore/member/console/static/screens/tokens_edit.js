@@ -8,7 +8,7 @@ import { ROOT, auth } from "../lib/permissions.js";
 import { isRoot, teams } from "../lib/session.js";
 import { confirmAction } from "../parts/consequences.js";
 import { copyButton } from "../parts/copy_as.js";
-import { confirm, showDialog, showMessage } from "../parts/dialog.js";
+import { showDialog, showMessage } from "../parts/dialog.js";
 import { notify } from "../parts/notice.js";
 
 const HOUR = 3600;
@@ -29,8 +29,17 @@ export async function createToken() {
   const ttl = choice("ttl", [...LIFETIMES, [0, "never"]], 90 * DAY);
   const content = [h("label", {}, "Name", name), access.element, h("label", {}, "Expires", ttl)];
   const run = () => fetchJson("POST", "/v1/tokens", { json: { name: name.value, ...access.value(), ttl: Number(ttl.value) } });
-  const created = await showDialog("Create a token", content, [{ text: "Create", run }]);
-  if (created) await showSecret(created);
+  await issueSecret("Create a token", content, "Create", run);
+}
+
+/** Show a dialog whose action returns a secret, and then that secret. Closing the dialog cannot recall the request. */
+async function issueSecret(title, content, text, issue) {
+  let request = null;
+  const isAwaited = await showDialog(title, content, [{ text, run: () => (request = issue()) }]);
+  // The dialog reports a failure.
+  const issued = await request?.catch(() => null);
+  const late = h("p", {}, "The request had already been sent when you closed the dialog. If you do not want this token, revoke it.");
+  if (issued) await showSecret(issued, [issued.note, isAwaited ? null : late]);
 }
 
 async function roleFields() {
@@ -68,13 +77,16 @@ export async function rotateToken({ name, expires }) {
     h("label", {}, "The old secret works", overlap),
     h("label", {}, "The new secret expires", ttl),
   ];
-  if (!(await confirm(`Rotate the token ${printable(name)}`, content, "Rotate"))) return;
+  await issueSecret(`Rotate the token ${printable(name)}`, content, "Rotate", () => rotate(name, overlap.value, ttl.value));
+}
+
+async function rotate(name, overlap, ttl) {
   // The name goes in the body, because a browser would remove "." and ".." from a path.
-  const rotated = await auth("token/rotate", { name, overlap: overlap.value, ttl: ttl.value });
+  const rotated = await auth("token/rotate", { name, overlap, ttl });
   const time = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : null);
   const ends = time(rotated.overlap_ends_at);
-  const old = h("p", {}, ends ? `The old secret works until ${formatTime(ends)}.` : "The old secret no longer works.");
-  await showSecret({ name, token: rotated.token, expires: time(rotated.expires_at) }, old);
+  const note = h("p", {}, ends ? `The old secret works until ${formatTime(ends)}.` : "The old secret no longer works.");
+  return { name, token: rotated.token, expires: time(rotated.expires_at), note };
 }
 
 export async function revokeToken({ name }) {
@@ -84,7 +96,7 @@ export async function revokeToken({ name }) {
   notify(`Token ${name} revoked`);
 }
 
-function showSecret({ name, token, expires }, more = null) {
+function showSecret({ name, token, expires }, more) {
   return showMessage(`Secret of ${printable(name)}`, [
     h("p", {}, `Store this secret now: it cannot be shown again. It ${expires ? `expires at ${formatTime(expires)}` : "never expires"}.`),
     h("label", {}, "Secret", h("input.mono", { name: "secret", readOnly: true, value: token, autocomplete: "off" })),

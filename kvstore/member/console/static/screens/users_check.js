@@ -15,8 +15,10 @@ const CHOICE_MAX = 1000;
  * @param {{users: Array<string>, query: URLSearchParams, signal: AbortSignal}} settings
  */
 export function permissionChecker({ users, query, signal }) {
+  // Only root may read the roles of other users.
+  const isOwn = session.current.authentication && !session.current.is_root;
   const names = h("datalist", { id: "user-names" }, users.slice(0, CHOICE_MAX).map((name) => h("option", { value: name })));
-  const user = h("input", { name: "user", list: "user-names", required: true, value: query.get("user") ?? (users.length === 1 ? users[0] : "") });
+  const user = h("input", { name: "user", list: "user-names", required: true, readOnly: isOwn, value: isOwn ? users[0] : (query.get("user") ?? (users.length === 1 ? users[0] : "")) });
   const option = (name, value, content) => h("option", { value, selected: query.get(name) === value }, content);
   const what = h(
     "select",

@@ -6,7 +6,7 @@ import { call } from "../lib/http.js";
 import { ROOT, auth, rangeOf, readUser } from "../lib/permissions.js";
 import { isRoot, session } from "../lib/session.js";
 import { confirmAction, confirmIfWarned } from "../parts/consequences.js";
-import { confirm } from "../parts/dialog.js";
+import { showDialog } from "../parts/dialog.js";
 import { attempt, notify } from "../parts/notice.js";
 
 /** Make a call to the auth API if the user confirms its consequences; return whether it was made. */
@@ -14,6 +14,31 @@ async function confirmed(path, json, title, label, content = null) {
   if (!(await confirmAction({ path: `auth/${path}`, json }, title, content, label))) return false;
   await auth(path, json);
   return true;
+}
+
+/** Show a form, and return whether its `work` was done. If that fails, the form stays open with its input. */
+async function submitted(title, content, text, work) {
+  return Boolean(await showDialog(title, content, [{ text, run: () => work().then(() => true) }]));
+}
+
+/**
+ * Show a form that grants a permission, until `work` is done or the user cancels. A rejection stays in the form, and
+ * declining a warning returns to it.
+ * @param {function(): object|null} grant returns the request; null if there is nothing to grant
+ */
+async function submittedGrant({ title, content, text, question, label }, grant, work) {
+  const failure = h("div");
+  const place = location.hash;
+  while (location.hash === place && (await showDialog(title, [content, failure], [{ text, value: true }]))) {
+    const json = grant();
+    const isDone = await attempt(failure, async () => {
+      if (json && !(await confirmIfWarned({ path: "auth/role/grant", json }, question(), label))) return false;
+      await work(json);
+      return true;
+    });
+    if (isDone) return true;
+  }
+  return false;
 }
 
 // --- Users -------------------------------------------------------------------------------------
@@ -28,8 +53,7 @@ export async function addUser({ roles }) {
     password.element,
     roles.length ? h("fieldset.framed", {}, h("legend", {}, "Roles"), boxes) : h("p.quiet", {}, "There are no roles yet. A user without a role cannot access any keys."),
   ];
-  if (!(await confirm("Add a user", content, "Add"))) return false;
-  await auth("user/add", { name: name.value, password: password.value() });
+  if (!(await submitted("Add a user", content, "Add", () => auth("user/add", { name: name.value, password: password.value() })))) return false;
   for (const box of chosen) if (box.checked) await auth("user/grant", { user: name.value, role: box.value });
   notify(`User ${name.value} added`);
   return true;
@@ -38,9 +62,8 @@ export async function addUser({ roles }) {
 export async function changePassword(name) {
   const password = passwordField("New password", true);
   const text = h("p.quiet", {}, "Clients that log in as this user will need the new password.");
-  if (!(await confirm(`Change the password of ${printable(name)}`, [password.element, text], "Change"))) return false;
-  await auth("user/changepw", { name, password: password.value() });
-  notify("Password changed");
+  const change = () => auth("user/changepw", { name, password: password.value() });
+  if (await submitted(`Change the password of ${printable(name)}`, [password.element, text], "Change", change)) notify("Password changed");
   return false;
 }
 
@@ -62,11 +85,12 @@ async function changeOwnPassword(name) {
   const current = h("input", { type: "password", name: "current", required: true, autofocus: true, autocomplete: "current-password" });
   const password = passwordField("New password", true);
   const text = h("p.quiet", {}, "This ends your other sessions. Clients that log in as you will need the new password.");
-  if (!(await confirm("Change your password", [h("label", {}, "Current password", current), password.element, text], "Change"))) return;
-  await call("POST", "/v1/password", { json: { current_password: current.value, new_password: password.value() } });
-  // The change ended this session too.
-  await call("POST", "/ui/session", { json: { name, password: password.value() }, isLogin: true });
-  notify("Password changed");
+  const change = async () => {
+    await call("POST", "/v1/password", { json: { current_password: current.value, new_password: password.value() } });
+    // The change ended this session too.
+    await call("POST", "/ui/session", { json: { name, password: password.value() }, isLogin: true });
+  };
+  if (await submitted("Change your password", [h("label", {}, "Current password", current), password.element, text], "Change", change)) notify("Password changed");
 }
 
 export async function deleteUser(name) {
@@ -75,11 +99,9 @@ export async function deleteUser(name) {
   return true;
 }
 
-export async function grantRole(name, roles) {
+export function grantRole(name, roles) {
   const role = h("select", { name: "role", autofocus: true }, roles.map((other) => h("option", { value: other }, printable(other))));
-  if (!(await confirm(`Grant ${printable(name)} a role`, h("label", {}, "Role", role), "Grant"))) return false;
-  await auth("user/grant", { user: name, role: role.value });
-  return true;
+  return submitted(`Grant ${printable(name)} a role`, h("label", {}, "Role", role), "Grant", () => auth("user/grant", { user: name, role: role.value }));
 }
 
 export function revokeRole(name, role) {
@@ -92,27 +114,29 @@ export async function addRole() {
   const name = nameField("role");
   const permission = permissionFields();
   const content = [h("label", {}, "Name", name), h("fieldset.framed", {}, h("legend", {}, "Permission"), permission.element)];
-  if (!(await confirm("Add a role", content, "Add"))) return false;
-  const json = name.value === ROOT ? null : { name: name.value, perm: permission.value() };
-  if (json && !(await confirmIfWarned({ path: "auth/role/grant", json }, `Add the role ${printable(name.value)}?`, "Add"))) return false;
-  await auth("role/add", { name: name.value });
-  if (json) await auth("role/grant", json);
-  notify(`Role ${name.value} added`);
-  return true;
+  let added = null;
+  const grant = () => (name.value === ROOT ? null : { name: name.value, perm: permission.value() });
+  const add = async (json) => {
+    // The role remains from an attempt whose permission was rejected.
+    if (added !== name.value) await auth("role/add", { name: name.value });
+    added = name.value;
+    if (json) await auth("role/grant", json);
+  };
+  const form = { title: "Add a role", content, text: "Add", question: () => `Add the role ${printable(name.value)}?`, label: "Add" };
+  if (await submittedGrant(form, grant, add)) notify(`Role ${name.value} added`);
+  return added !== null;
 }
 
 export function deleteRole(role) {
   return confirmed("role/delete", { role }, `Delete the role ${printable(role)}?`, "Delete");
 }
 
-export async function grantPermission(role) {
+export function grantPermission(role) {
   const permission = permissionFields();
   const text = h("p.quiet", {}, "This replaces any existing permission for the same keys.");
-  if (!(await confirm(`Grant the role ${printable(role)} a permission`, [permission.element, text], "Grant"))) return false;
-  const json = { name: role, perm: permission.value() };
-  if (!(await confirmIfWarned({ path: "auth/role/grant", json }, `Change the permissions of ${printable(role)}?`, "Change"))) return false;
-  await auth("role/grant", json);
-  return true;
+  const question = () => `Change the permissions of ${printable(role)}?`;
+  const form = { title: `Grant the role ${printable(role)} a permission`, content: [permission.element, text], text: "Grant", question, label: "Change" };
+  return submittedGrant(form, () => ({ name: role, perm: permission.value() }), (json) => auth("role/grant", json));
 }
 
 export function revokePermission(role, { key, end }) {
@@ -185,7 +209,7 @@ export function authCard(state) {
 }
 
 /** Create the root user and role if needed, and enable authentication. */
-async function enableAuth({ users, roles }) {
+async function enableAuth({ users }) {
   const isThere = users.includes(ROOT);
   const password = passwordField(isThere ? "New root password (leave empty to keep the current one)" : "Password for the new root user", !isThere);
   const steps = [
@@ -199,16 +223,18 @@ async function enableAuth({ users, roles }) {
     h("ul", {}, steps.map((step) => h("li", {}, step))),
     h("p.quiet", {}, "Create users for your existing clients before you continue."),
   ];
-  if (!(await confirm("Enable authentication", content, "Enable"))) return;
-  const secret = password.value();
-  if (!isThere) await auth("user/add", { name: ROOT, password: secret });
+  if (await submitted("Enable authentication", content, "Enable", () => enable(password.value()))) location.reload();
+}
+
+async function enable(secret) {
+  const [{ users = [] }, { roles = [] }] = await Promise.all(["user/list", "role/list"].map((path) => auth(path, {}, { reads: true })));
+  if (!users.includes(ROOT)) await auth("user/add", { name: ROOT, password: secret });
   else if (secret) await auth("user/changepw", { name: ROOT, password: secret });
   if (!roles.includes(ROOT)) await auth("role/add", { name: ROOT });
   if (!(await readUser(ROOT)).includes(ROOT)) await auth("user/grant", { user: ROOT, role: ROOT });
   await auth("enable");
   // Without the password, the page prompts for a login after it reloads.
   if (secret) await call("POST", "/ui/session", { json: { name: ROOT, password: secret }, isLogin: true });
-  location.reload();
 }
 
 async function disableAuth() {
