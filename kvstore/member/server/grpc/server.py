@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
@@ -29,6 +29,7 @@ from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.peer import Peer, peer_of
 from kvstore.shared.http.server_http2 import ServerStream
 from kvstore.shared.http.tls.hostnames import common_name
+from kvstore.shared.http.trace_headers import HEADER_NAMES
 from kvstore.shared.tracing.propagation import read
 from kvstore.util.time_slicing import Budget
 
@@ -130,6 +131,8 @@ class GrpcServer:
 class GrpcProtocol(Http2Protocol):
     """The asyncio protocol of one HTTP/2 connection. See ``GrpcServer.__call__``."""
 
+    _UNREAD_HEADERS: ClassVar = HEADER_NAMES
+
     def __init__(
         self,
         shared: GrpcConnections,
@@ -156,6 +159,7 @@ class GrpcProtocol(Http2Protocol):
             shared.scheduler.is_spent,
             shared.now(),
         )
+        connection.skip_header_values(self._UNREAD_HEADERS)
         super().__init__(shared, connection, on_lost)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -207,6 +211,8 @@ class GrpcProtocol(Http2Protocol):
 
 class DetailedGrpcProtocol(GrpcProtocol):
     """A protocol that adds the client's trace to each call context."""
+
+    _UNREAD_HEADERS: ClassVar = frozenset()
 
     def _read_call_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
         trace = read(fields)

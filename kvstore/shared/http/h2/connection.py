@@ -316,6 +316,10 @@ class Connection(ABC):
         except ConnectionFault, IndexError, OverflowError:
             return b"", b""
 
+    def skip_header_values(self, names: Container[bytes]) -> None:
+        """See ``HeaderBlocks.skip_values``."""
+        self._blocks.skip_values(names)
+
     def set_writable(self, now: float, *, is_writable: bool) -> None:
         """Record whether the socket accepts data. Reading also pauses while it does not."""
         self.outbox.is_writable = is_writable
