@@ -5,7 +5,7 @@ from pathlib import Path
 
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, SEPARATORS_MAX
 from kvstore.member.api.grpc import decode, keep_alive, stream_calls
-from kvstore.member.api.json import encode, streams
+from kvstore.member.api.json import encode, report_decoder, streams
 from kvstore.member.api.limits import DOCUMENT_VALUES_MAX, ApiLimits
 from kvstore.member.api.rest.query import WAIT_SECONDS_MAX
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
@@ -15,7 +15,7 @@ from kvstore.member.rpc import lock_waiters, maintenance, renewal_batches
 from kvstore.member.rpc.credentials import failed_logins
 from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
-from kvstore.member.rpc.rollouts import report_writer
+from kvstore.member.rpc.rollouts import pace, report_writer
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
 from kvstore.schemas import layer_cache
@@ -123,6 +123,13 @@ DEFAULTS: dict[str, int | str] = {
         f"{report_writer.BATCH_REPORTS_MAX} or {size(report_writer.BATCH_BYTES)}"
     ),
     "Queue of routine reports, and of other changed ones": size(report_writer.QUEUE_BYTES_MAX),
+    "Report requests that stay decoded": (
+        f"{size(2 * report_decoder.GENERATION_BYTES_MAX)} of bodies, "
+        f"each up to {size(report_decoder.BODY_BYTES_MAX)}"
+    ),
+    "Restart turns that a member grants at a time": (
+        f"{pace.GRANTS_MAX}, and {pace.GRANTS_MAX} urgent ones"
+    ),
     "Parsed layers, by a generous estimate": size(layer_cache.BYTES_MAX),
     **{f"`{name}`": getattr(DEFAULT_LIMITS, name) for name in DEFAULT_LIMITS.__struct_fields__},
     "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),
