@@ -29,10 +29,7 @@ class Service:
             words = shlex.split(command.replace("shop", name).replace("./prod", str(directory)))
             site.run(*(str(directory / it) if it.endswith(".yaml") else it for it in words[1:]))
         if way == "spring-boot":
-            # The recipe names its service, whereas the reference lists the layers.
-            layers = "--prefix=config/base/", f"--prefix=config/{name}/"
-            site.run("service", "add", name, *layers, "--format=yaml")
-            site.run("role", "grant-permission", name, "read", f"service-definitions/{name}")
+            site.run("service", "add", name, "--format=yaml")
         self.instances = [Instance(site, way, name, number + 1) for number in range(count)]
         self.db = connect(config=site.admin, timeout=30)
 
