@@ -81,7 +81,7 @@ class Host(Protocol):
         """Read the first keys of a layer, or of a range in it. A member uses its own access."""
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
-        """Return the layers that instances read as files, if they overlap a prefix."""
+        """Return the layers that services read as files, if they overlap a prefix."""
 
     async def instance_layers(self, prefix: bytes) -> Sequence[Sequence[bytes]]:
         """Return the distinct layer lists of the running instances that read a prefix, sorted."""

@@ -1,6 +1,6 @@
 """Warnings about files that a program would not get as they are, for the CLI and the console.
 
-``file_layers`` are the prefixes whose keys an instance reads as files.
+``file_layers`` are the prefixes whose keys a service reads as files.
 """
 
 import os
@@ -86,7 +86,7 @@ def missed_file_warning(key: bytes, advice: str) -> str:
 def split_file_objection(
     key: bytes, stored: Collection[bytes], file_layers: tuple[bytes, ...]
 ) -> KvError | None:
-    """Object to missing a key if a running program gets files of its kind from the prefix.
+    """Object to missing a key if a program gets files of its kind from the prefix.
 
     Without such files, the program may read one file per value.
     """

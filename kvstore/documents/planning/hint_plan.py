@@ -48,7 +48,7 @@ class PlanOptions(NamedTuple):
         types: If false, record no types, and remove those of the source's keys.
         stores_hints: Whether the server stores types and order, which etcd does not.
         is_forbidden: Whether the user may not write a key. Its type and position are then skipped.
-        file_layers: The prefixes whose keys a running instance reads as files.
+        file_layers: The prefixes whose keys a service reads as files.
     """
 
     prune: bool = False

@@ -112,6 +112,17 @@ def test_new_or_changed_file_keeps_its_bytes_for_readers_of_files(folder, db, ru
     assert apply({}) == expected
 
 
+@pytest.mark.parametrize(("format_name", "stored"), [("files", b"a.pem\n"), ("yaml", b"a.pem")])
+def test_definition_keeps_a_files_bytes_before_any_instance_runs(
+    folder, db, run, format_name, stored
+):
+    write(folder, {"list": "a.pem\n"})
+    assert run("service", "add", "app", "--prefix=app/", f"--format={format_name}")[0] == 0
+    assert run("apply", str(folder), *TARGET)[::2] == (0, "")
+    assert db.get("app/list").value == stored
+    assert run("diff", str(folder), "--prefix=app/")[0] == 0
+
+
 @pytest.mark.parametrize("exact", ["true", "false"])
 def test_empty_folders_and_links_are_named(folder, db, run, exact):
     write(folder, {".kvstore.yaml": f"prefix: app/\nexact: {exact}\n", "all/a": "1"})

@@ -308,8 +308,8 @@ class MemberHost:
         return page
 
     async def file_layers(self, prefix: bytes) -> tuple[bytes, ...]:
-        """Return the layers that instances read as files, if they overlap a prefix."""
-        lists = await on_loop(partial(self._parts.instances.file_layers, prefix))
+        """Return the layers that services read as files, if they overlap a prefix."""
+        lists = await on_loop(partial(self._parts.readers.file_layers, prefix))
         self.is_quick &= len(lists) <= QUICK_ITEMS_MAX
         return tuple(sorted({layer for layers in lists for layer in layers}))
 

@@ -73,6 +73,19 @@ class CheckedReaders:
             readers += await self._access.sliced(layout)
         return readers
 
+    async def file_layers(self, prefix: bytes) -> list[list[bytes]]:
+        """List the layers of the services and instances that read a prefix's keys as files."""
+        definitions = {
+            name: definition
+            for name, definition in (await self._definitions.under(prefix)).items()
+            if t.FILES_FORMAT in definition.formats
+        }
+        lists = await self._instances.file_layers(prefix)
+        if definitions:
+            readers = await self._access.sliced(partial(self._of, definitions, prefix, ()))
+            lists += [each.prefixes for each in readers]
+        return lists
+
     async def host_folders(self, prefix: bytes) -> list[bytes]:
         """List the folders in which a new host's layer would add a reader of a prefix."""
         definitions = (await self._definitions.under(prefix)).values()
