@@ -38,14 +38,18 @@ def test_large_change_is_split_unless_a_reader_would_see_half_of_it(site):
     assert len(site.contents()) == 6
 
 
-def test_rejection_names_the_control_that_overrides_it(site):
+def test_rejection_omits_the_advice_for_commands(site):
     site.db.apply("shop/", {"port": 80, "pin": "1"})
     site.client.policy_set(t.Policy(b"shop/pin", secret=True))
     put = t.ChangeRequest(batch=t.BatchRequest(success=[op.put("shop/port", "many")]))
-    with pytest.raises(RejectedError, match=r'anyway, select "Force this change"$'):
-        site.change(put)
-    with pytest.raises(RejectedError, match=r'or select "Unmask secrets"$'):
-        site.change(t.ChangeRequest(b"shop/pin", copy=t.CopySource(b"pin")))
+    copy = t.ChangeRequest(b"shop/pin", copy=t.CopySource(b"pin"))
+    put.returns_rejection = copy.returns_rejection = True
+    mistyped = site.change(put)["rejection"]
+    assert (mistyped["kind"], mistyped["is_forceable"]) == ("wrong_type", True)
+    assert mistyped["message"].endswith("as a string. Nothing was written")
+    unmasked = site.change(copy)["rejection"]
+    assert unmasked["kind"] == "unmasks_secret"
+    assert unmasked["message"].endswith("give the target a secret policy first")
     with pytest.raises(RejectedError, match="anyway, pass --force"):
         site.cli("put shop/port many")
 
