@@ -17,6 +17,7 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls, TlsOption
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker
+from kvstore.types.calls import CALLS
 lazy from kvstore.client.transport.aio import AsyncTransport
 
 
@@ -153,6 +154,9 @@ def _resolve(
 
 def _following[T: Failover[Any]](kind: Callable[..., T], files: SettingsFiles) -> T:
     """Create a transport that follows the files and the cluster's members."""
+    # Define all messages now: an upgrade may replace their files while the application runs.
+    for row in CALLS:
+        row.messages()
     settings = files.settings
     urls = settings.urls if "endpoints" in files.values else None
     timeout = seconds(files.values, default=TIMEOUT_SECONDS)

@@ -13,11 +13,11 @@ Commands and snapshots encode records as MessagePack arrays, so **fields may be 
 moved or removed**. A field that is appended to a replicated record must be marked with ``since``.
 
 Each name in ``__all__`` is public, and must keep working once it is released. Import a new helper
-from its own module instead of adding it here.
+from its own module instead of adding it here. A module loads when one of its names is first used.
 """
 
-from kvstore.errors import Code, KvError
-from kvstore.types.access import (
+lazy from kvstore.errors import Code, KvError
+lazy from kvstore.types.access import (
     Grant,
     KeyAccessRequest,
     KeyAccessResponse,
@@ -25,7 +25,7 @@ from kvstore.types.access import (
     WhoamiRequest,
     WhoamiResponse,
 )
-from kvstore.types.auth import (
+lazy from kvstore.types.auth import (
     AnyPermissionType,
     AuthCaller,
     AuthDisableRequest,
@@ -68,7 +68,7 @@ from kvstore.types.auth import (
     PermissionType,
     UserAddOptions,
 )
-from kvstore.types.base import (
+lazy from kvstore.types.base import (
     OPEN_END,
     SKIPPED_FORBIDDEN,
     SKIPPED_LIMIT,
@@ -88,14 +88,14 @@ from kvstore.types.base import (
     numbered,
     since,
 )
-from kvstore.types.batch import (
+lazy from kvstore.types.batch import (
     BATCH_CHANGES_MAX,
     DOCUMENT_LEAVES_MAX,
     FORMAT_WITH_HINTS,
     BatchRequest,
     KeyHint,
 )
-from kvstore.types.browsing import (
+lazy from kvstore.types.browsing import (
     AnySearchPlace,
     Child,
     ChildrenRequest,
@@ -112,7 +112,7 @@ from kvstore.types.browsing import (
     SearchRequest,
     SearchResponse,
 )
-from kvstore.types.changes import (
+lazy from kvstore.types.changes import (
     ChangeRequest,
     ChangeResponse,
     CopySource,
@@ -126,8 +126,8 @@ from kvstore.types.changes import (
     SkippedPath,
     SourceKey,
 )
-from kvstore.types.checks import CheckRequest, CheckResponse
-from kvstore.types.cluster import (
+lazy from kvstore.types.checks import CheckRequest, CheckResponse
+lazy from kvstore.types.cluster import (
     Member,
     MemberAddRequest,
     MemberAddResponse,
@@ -141,7 +141,7 @@ from kvstore.types.cluster import (
     MemberUpdateResponse,
     ReplicaFlag,
 )
-from kvstore.types.concurrency import (
+lazy from kvstore.types.concurrency import (
     CampaignRequest,
     CampaignResponse,
     LeaderKey,
@@ -156,7 +156,7 @@ from kvstore.types.concurrency import (
     UnlockRequest,
     UnlockResponse,
 )
-from kvstore.types.credentials import (
+lazy from kvstore.types.credentials import (
     HIDDEN_SECRET,
     TOKEN_OVERLAP_SECONDS,
     ClaimMatch,
@@ -179,7 +179,7 @@ from kvstore.types.credentials import (
     TokenRotateResponse,
     TrustedIssuer,
 )
-from kvstore.types.discovery import (
+lazy from kvstore.types.discovery import (
     FAILURE_KEY,
     FAILURE_LENGTH_MAX,
     HEALTH_PREFIX,
@@ -200,7 +200,7 @@ from kvstore.types.discovery import (
     ServiceHealthRequest,
     ServiceHealthResponse,
 )
-from kvstore.types.documents import (
+lazy from kvstore.types.documents import (
     FILE_FORMATS,
     ConfigApplyRequest,
     ConfigApplyResponse,
@@ -211,14 +211,14 @@ from kvstore.types.documents import (
     PropertyDifference,
     ValueOrigin,
 )
-from kvstore.types.file_access import (
+lazy from kvstore.types.file_access import (
     ACCESS_PATHS_MAX,
     FOLDER_FILES_MAX,
     WORKER_USERS_MAX,
     FileAccess,
     UnreadablePath,
 )
-from kvstore.types.kv import (
+lazy from kvstore.types.kv import (
     AnyCompareResult,
     AnyCompareTarget,
     AnySortOrder,
@@ -242,7 +242,7 @@ from kvstore.types.kv import (
     TxnRequest,
     TxnResponse,
 )
-from kvstore.types.lease import (
+lazy from kvstore.types.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseKeepAliveRequest,
@@ -255,7 +255,7 @@ from kvstore.types.lease import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from kvstore.types.maintenance import (
+lazy from kvstore.types.maintenance import (
     COMMITS_STALLED,
     AlarmAction,
     AlarmMember,
@@ -288,13 +288,13 @@ from kvstore.types.maintenance import (
     UpgradeRequest,
     UpgradeResponse,
 )
-from kvstore.types.notices import Notice, NoticeKind
-from kvstore.types.password_header import (
+lazy from kvstore.types.notices import Notice, NoticeKind
+lazy from kvstore.types.password_header import (
     NO_LOGIN_HINT,
     decode_password_header,
     encode_password_header,
 )
-from kvstore.types.policy import (
+lazy from kvstore.types.policy import (
     CANDIDATES_PREFIX,
     MASK,
     SYSTEM_PREFIX,
@@ -313,7 +313,7 @@ from kvstore.types.policy import (
     Violation,
     real_key,
 )
-from kvstore.types.policy_change import (
+lazy from kvstore.types.policy_change import (
     HISTORY_RULES,
     POLICY_RULES,
     PolicyPlan,
@@ -323,7 +323,7 @@ from kvstore.types.policy_change import (
     rollout_required,
     strictest_rollout_policy,
 )
-from kvstore.types.policy_rules import (
+lazy from kvstore.types.policy_rules import (
     accumulated_rules,
     covering_policies,
     inherited_rules,
@@ -333,14 +333,14 @@ from kvstore.types.policy_rules import (
     secret_parts,
     with_nested_policy,
 )
-from kvstore.types.prefix_history import (
+lazy from kvstore.types.prefix_history import (
     PastKey,
     PrefixHistoryRequest,
     PrefixHistoryResponse,
     PrefixStateRequest,
     PrefixStateResponse,
 )
-from kvstore.types.readers import (
+lazy from kvstore.types.readers import (
     FAILING_SECONDS,
     IDLE_REFRESH,
     ConfigReader,
@@ -349,7 +349,7 @@ from kvstore.types.readers import (
     ForgetReadersRequest,
     ForgetReadersResponse,
 )
-from kvstore.types.recent_changes import (
+lazy from kvstore.types.recent_changes import (
     KEEP_HISTORY_ADVICE,
     ChangedKey,
     RecentChangesRequest,
@@ -357,8 +357,8 @@ from kvstore.types.recent_changes import (
     RevisionSummary,
     RolloutEnding,
 )
-from kvstore.types.redaction import FRAGMENT_LENGTH, REASON_LENGTH_MAX, SECRET_BYTES_MAX, redact
-from kvstore.types.reports import (
+lazy from kvstore.types.redaction import FRAGMENT_LENGTH, REASON_LENGTH_MAX, SECRET_BYTES_MAX, redact
+lazy from kvstore.types.reports import (
     DEPARTURE_DRAINED,
     DEPARTURE_REMOVED,
     FILES_FORMAT,
@@ -402,7 +402,7 @@ from kvstore.types.reports import (
     service_problem,
     with_registration,
 )
-from kvstore.types.rollout import (
+lazy from kvstore.types.rollout import (
     CURRENT_REVISION,
     DEFAULT_STEPS,
     DRIVER_TTL_SECONDS,
@@ -427,7 +427,7 @@ from kvstore.types.rollout import (
     RolloutUpdateResponse,
     steps_problem,
 )
-from kvstore.types.traffic import (
+lazy from kvstore.types.traffic import (
     COUNTED_CANARIES_MAX,
     LATENCY_BOUNDS_SECONDS,
     SIGNAL_ERRORS,
@@ -439,7 +439,7 @@ from kvstore.types.traffic import (
     RolloutServicesResponse,
     Traffic,
 )
-from kvstore.types.usage import (
+lazy from kvstore.types.usage import (
     ClientUsage,
     PrefixSize,
     PrefixUsage,
@@ -447,7 +447,7 @@ from kvstore.types.usage import (
     TopRequest,
     TopResponse,
 )
-from kvstore.types.watch import (
+lazy from kvstore.types.watch import (
     AnyFilterType,
     Event,
     EventType,
@@ -458,8 +458,8 @@ from kvstore.types.watch import (
     WatchRequest,
     WatchResponse,
 )
-from kvstore.util.prefixes import common_prefix
-from kvstore.util.quoting import some_of
+lazy from kvstore.util.prefixes import common_prefix
+lazy from kvstore.util.quoting import some_of
 
 __all__ = [
     "ACCESS_PATHS_MAX",

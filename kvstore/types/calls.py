@@ -19,38 +19,38 @@ PREFIXES: Final = ("/v3", "/v3beta")
 # --- etcdserverpb.KV ------------------------------------------------------------------------------
 
 RANGE: Final = Rpc(
-    "range", t.RangeRequest, t.RangeResponse, Shape.UNARY,
+    "range", lambda: (t.RangeRequest, t.RangeResponse), Shape.UNARY,
     rpc="/etcdserverpb.KV/Range", path="/kv/range", rest=(),
     access=Access.READ_RANGE, lane=Lane.BY_REQUEST, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 PUT: Final = Rpc(
-    "put", t.PutRequest, t.PutResponse, Shape.UNARY,
+    "put", lambda: (t.PutRequest, t.PutResponse), Shape.UNARY,
     rpc="/etcdserverpb.KV/Put", path="/kv/put", rest=(),
     access=Access.PUT, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 DELETE_RANGE: Final = Rpc(
-    "delete_range", t.DeleteRangeRequest, t.DeleteRangeResponse, Shape.UNARY,
+    "delete_range", lambda: (t.DeleteRangeRequest, t.DeleteRangeResponse), Shape.UNARY,
     rpc="/etcdserverpb.KV/DeleteRange", path="/kv/deleterange", rest=(),
     access=Access.DELETE, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TXN: Final = Rpc(
-    "txn", t.TxnRequest, t.TxnResponse, Shape.UNARY,
+    "txn", lambda: (t.TxnRequest, t.TxnResponse), Shape.UNARY,
     rpc="/etcdserverpb.KV/Txn", path="/kv/txn",
     rest=(Rest("POST", "/v1/txn"),),
     access=Access.TXN, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 COMPACT: Final = Rpc(
-    "compact", t.CompactionRequest, t.CompactionResponse, Shape.UNARY,
+    "compact", lambda: (t.CompactionRequest, t.CompactionResponse), Shape.UNARY,
     rpc="/etcdserverpb.KV/Compact", path="/kv/compaction", rest=(),
     access=Access.ROOT, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 RANGE_STREAM: Final = Rpc(
-    "range_stream", t.RangeRequest, t.RangeStreamResponse, Shape.SERVER_STREAM,
+    "range_stream", lambda: (t.RangeRequest, t.RangeStreamResponse), Shape.SERVER_STREAM,
     rpc="/etcdserverpb.KV/RangeStream", path="", rest=(),
     access=Access.READ_RANGE, lane=Lane.BY_REQUEST, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
@@ -59,52 +59,52 @@ RANGE_STREAM: Final = Rpc(
 # --- kvstorepb.Keys -------------------------------------------------------------------------------
 
 BATCH: Final = Rpc(
-    "batch", t.BatchRequest, t.TxnResponse, Shape.UNARY,
+    "batch", lambda: (t.BatchRequest, t.TxnResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/Batch", path="/kv/batch", rest=(),
     access=Access.TXN, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 CHILDREN: Final = Rpc(
-    "children", t.ChildrenRequest, t.ChildrenResponse, Shape.UNARY,
+    "children", lambda: (t.ChildrenRequest, t.ChildrenResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/Children", path="/kv/children", rest=(),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 SEARCH: Final = Rpc(
-    "search", t.SearchRequest, t.SearchResponse, Shape.SERVER_STREAM,
+    "search", lambda: (t.SearchRequest, t.SearchResponse), Shape.SERVER_STREAM,
     rpc="/kvstorepb.Keys/Search", path="/kv/search", rest=(),
     access=Access.READ_UNDER_PREFIX, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 HISTORY: Final = Rpc(
-    "history", t.HistoryRequest, t.HistoryResponse, Shape.UNARY,
+    "history", lambda: (t.HistoryRequest, t.HistoryResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/History", path="/kv/history", rest=(),
     access=Access.READ_KEY, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 REVISIONS: Final = Rpc(
-    "revisions", t.RevisionsRequest, t.RevisionsResponse, Shape.UNARY,
+    "revisions", lambda: (t.RevisionsRequest, t.RevisionsResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/Revisions", path="/kv/revisions",
     rest=(Rest("GET", "/v1/revisions"),),
     access=Access.ANY_USER, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 PREFIX_HISTORY: Final = Rpc(
-    "prefix_history", t.PrefixHistoryRequest, t.PrefixHistoryResponse, Shape.UNARY,
+    "prefix_history", lambda: (t.PrefixHistoryRequest, t.PrefixHistoryResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/PrefixHistory", path="/kv/prefix-history",
     rest=(Rest("GET", "/v1/history/{prefix}"),),
     access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 PREFIX_STATE: Final = Rpc(
-    "prefix_state", t.PrefixStateRequest, t.PrefixStateResponse, Shape.UNARY,
+    "prefix_state", lambda: (t.PrefixStateRequest, t.PrefixStateResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/PrefixState", path="/kv/prefix-state",
     rest=(Rest("GET", "/v1/state/{prefix}"),),
     access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 RECENT_CHANGES: Final = Rpc(
-    "recent_changes", t.RecentChangesRequest, t.RecentChangesResponse, Shape.UNARY,
+    "recent_changes", lambda: (t.RecentChangesRequest, t.RecentChangesResponse), Shape.UNARY,
     rpc="/kvstorepb.Keys/RecentChanges", path="/kv/recent-changes", rest=(),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
@@ -113,33 +113,33 @@ RECENT_CHANGES: Final = Rpc(
 # --- kvstorepb.Policies ---------------------------------------------------------------------------
 
 POLICY_SET: Final = Rpc(
-    "policy_set", t.PolicySetRequest, t.PolicySetResponse, Shape.UNARY,
+    "policy_set", lambda: (t.PolicySetRequest, t.PolicySetResponse), Shape.UNARY,
     rpc="/kvstorepb.Policies/Set", path="/policy/set", rest=(),
     access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 POLICY_DELETE: Final = Rpc(
-    "policy_delete", t.PolicyDeleteRequest, t.PolicyDeleteResponse, Shape.UNARY,
+    "policy_delete", lambda: (t.PolicyDeleteRequest, t.PolicyDeleteResponse), Shape.UNARY,
     rpc="/kvstorepb.Policies/Delete", path="/policy/delete", rest=(),
     access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 POLICY_CHANGE: Final = Rpc(
-    "policy_change", t.PolicyChangeRequest, t.PolicySetResponse, Shape.UNARY,
+    "policy_change", lambda: (t.PolicyChangeRequest, t.PolicySetResponse), Shape.UNARY,
     rpc="/kvstorepb.Policies/Change", path="/policy/change",
     rest=tuple(Rest(method, "/v1/policies/{prefix}") for method in ("PUT", "PATCH", "DELETE")),
     access=Access.POLICY_ADMIN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 POLICY_LIST: Final = Rpc(
-    "policy_list", t.PolicyListRequest, t.PolicyListResponse, Shape.UNARY,
+    "policy_list", lambda: (t.PolicyListRequest, t.PolicyListResponse), Shape.UNARY,
     rpc="/kvstorepb.Policies/List", path="/policy/list",
     rest=(Rest("GET", "/v1/policies"), Rest("GET", "/v1/policies/{prefix}")),
     access=Access.FILTERED, lane=Lane.READS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 POLICY_VALIDATE: Final = Rpc(
-    "policy_validate", t.PolicyValidateRequest, t.PolicyValidateResponse, Shape.UNARY,
+    "policy_validate", lambda: (t.PolicyValidateRequest, t.PolicyValidateResponse), Shape.UNARY,
     rpc="/kvstorepb.Policies/Validate", path="/policy/validate",
     rest=(Rest("POST", "/v1/validate"),),
     access=Access.VALIDATE, lane=Lane.EXEMPT, effect=Effect.READ,
@@ -149,42 +149,42 @@ POLICY_VALIDATE: Final = Rpc(
 # --- kvstorepb.Rollouts ---------------------------------------------------------------------------
 
 CONFIG_VIEW: Final = Rpc(
-    "config_view", t.ConfigViewRequest, t.ConfigViewResponse, Shape.BLOCKING,
+    "config_view", lambda: (t.ConfigViewRequest, t.ConfigViewResponse), Shape.BLOCKING,
     rpc="/kvstorepb.Rollouts/View", path="/config/view",
     rest=(Rest("GET", "/v1/config"),),
     access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 CONFIG_REPORT: Final = Rpc(
-    "config_report", t.ConfigReportRequest, t.ConfigReportResponse, Shape.UNARY,
+    "config_report", lambda: (t.ConfigReportRequest, t.ConfigReportResponse), Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Report", path="/config/report",
     rest=(Rest("PUT", "/v1/instances/{instance}"), Rest("DELETE", "/v1/instances/{instance}")),
     access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.RENEWAL,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLLOUT_STATUS: Final = Rpc(
-    "rollout_status", t.RolloutStatusRequest, t.RolloutStatusResponse, Shape.UNARY,
+    "rollout_status", lambda: (t.RolloutStatusRequest, t.RolloutStatusResponse), Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Status", path="/rollout/status",
     rest=(Rest("GET", "/v1/rollouts/{prefix}"),),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLLOUT_SERVICES: Final = Rpc(
-    "rollout_services", t.RolloutServicesRequest, t.RolloutServicesResponse, Shape.UNARY,
+    "rollout_services", lambda: (t.RolloutServicesRequest, t.RolloutServicesResponse), Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Services", path="/rollout/services",
     rest=(),
     access=Access.READ_UNDER_PREFIX, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLLOUT_START: Final = Rpc(
-    "rollout_start", t.RolloutStartRequest, t.RolloutStartResponse, Shape.UNARY,
+    "rollout_start", lambda: (t.RolloutStartRequest, t.RolloutStartResponse), Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Start", path="/rollout/start",
     rest=(Rest("POST", "/v1/rollouts/{prefix}"),),
     access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLLOUT_UPDATE: Final = Rpc(
-    "rollout_update", t.RolloutUpdateRequest, t.RolloutUpdateResponse, Shape.UNARY,
+    "rollout_update", lambda: (t.RolloutUpdateRequest, t.RolloutUpdateResponse), Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Update", path="/rollout/update",
     rest=(Rest("PATCH", "/v1/rollouts/{prefix}"),),
     access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
@@ -194,39 +194,39 @@ ROLLOUT_UPDATE: Final = Rpc(
 # --- kvstorepb.Documents --------------------------------------------------------------------------
 
 CONFIG_APPLY: Final = Rpc(
-    "config_apply", t.ConfigApplyRequest, t.ConfigApplyResponse, Shape.UNARY,
+    "config_apply", lambda: (t.ConfigApplyRequest, t.ConfigApplyResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/Apply", path="/config/apply",
     rest=(Rest("PUT", "/v1/config"), Rest("PATCH", "/v1/config")),
     access=Access.READ_PREFIX, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 CHANGE: Final = Rpc(
-    "change", t.ChangeRequest, t.ChangeResponse, Shape.UNARY,
+    "change", lambda: (t.ChangeRequest, t.ChangeResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/Change", path="/config/change", rest=(),
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 CHECK: Final = Rpc(
-    "check", t.CheckRequest, t.CheckResponse, Shape.UNARY,
+    "check", lambda: (t.CheckRequest, t.CheckResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/Check", path="/config/check", rest=(),
     access=Access.VALIDATE, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 CONFIG_EXPLAIN: Final = Rpc(
-    "config_explain", t.ConfigExplainRequest, t.ConfigExplainResponse, Shape.UNARY,
+    "config_explain", lambda: (t.ConfigExplainRequest, t.ConfigExplainResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/Explain", path="/config/explain", rest=(),
     access=Access.READ_LAYERS, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 CONFIG_READERS: Final = Rpc(
-    "config_readers", t.ConfigReadersRequest, t.ConfigReadersResponse, Shape.UNARY,
+    "config_readers", lambda: (t.ConfigReadersRequest, t.ConfigReadersResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/Readers", path="/config/readers",
     rest=(Rest("GET", "/v1/readers/{prefix}"),),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 FORGET_READERS: Final = Rpc(
-    "forget_readers", t.ForgetReadersRequest, t.ForgetReadersResponse, Shape.UNARY,
+    "forget_readers", lambda: (t.ForgetReadersRequest, t.ForgetReadersResponse), Shape.UNARY,
     rpc="/kvstorepb.Documents/ForgetReaders", path="/config/readers/forget",
     rest=(Rest("DELETE", "/v1/readers/{prefix}"),),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.WRITE,
@@ -236,7 +236,7 @@ FORGET_READERS: Final = Rpc(
 # --- etcdserverpb.Watch ---------------------------------------------------------------------------
 
 WATCH: Final = Rpc(
-    "open_watch", t.WatchRequest, t.WatchResponse, Shape.BIDI_STREAM,
+    "open_watch", lambda: (t.WatchRequest, t.WatchResponse), Shape.BIDI_STREAM,
     rpc="/etcdserverpb.Watch/Watch", path="/watch", rest=(),
     access=Access.WATCH, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
@@ -245,32 +245,34 @@ WATCH: Final = Rpc(
 # --- etcdserverpb.Lease ---------------------------------------------------------------------------
 
 LEASE_GRANT: Final = Rpc(
-    "lease_grant", t.LeaseGrantRequest, t.LeaseGrantResponse, Shape.UNARY,
+    "lease_grant", lambda: (t.LeaseGrantRequest, t.LeaseGrantResponse), Shape.UNARY,
     rpc="/etcdserverpb.Lease/LeaseGrant", path="/lease/grant", rest=(),
     access=Access.ANY_USER, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 LEASE_REVOKE: Final = Rpc(
-    "lease_revoke", t.LeaseRevokeRequest, t.LeaseRevokeResponse, Shape.UNARY,
+    "lease_revoke", lambda: (t.LeaseRevokeRequest, t.LeaseRevokeResponse), Shape.UNARY,
     rpc="/etcdserverpb.Lease/LeaseRevoke", path="/lease/revoke", rest=(),
     access=Access.WRITE_LEASE, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 LEASE_TIME_TO_LIVE: Final = Rpc(
-    "lease_time_to_live", t.LeaseTimeToLiveRequest, t.LeaseTimeToLiveResponse, Shape.UNARY,
+    "lease_time_to_live", lambda: (t.LeaseTimeToLiveRequest, t.LeaseTimeToLiveResponse),
+    Shape.UNARY,
     rpc="/etcdserverpb.Lease/LeaseTimeToLive", path="/lease/timetolive",
     rest=(Rest("GET", "/v1/leases/{lease}"),),
     access=Access.READ_LEASE, lane=Lane.READS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 LEASE_LEASES: Final = Rpc(
-    "lease_leases", t.LeaseLeasesRequest, t.LeaseLeasesResponse, Shape.UNARY,
+    "lease_leases", lambda: (t.LeaseLeasesRequest, t.LeaseLeasesResponse), Shape.UNARY,
     rpc="/etcdserverpb.Lease/LeaseLeases", path="/lease/leases", rest=(),
     access=Access.READ_LEASES, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 LEASE_KEEP_ALIVE: Final = Rpc(
-    "lease_keep_alive", t.LeaseKeepAliveRequest, t.LeaseKeepAliveResponse, Shape.BIDI_STREAM,
+    "lease_keep_alive", lambda: (t.LeaseKeepAliveRequest, t.LeaseKeepAliveResponse),
+    Shape.BIDI_STREAM,
     rpc="/etcdserverpb.Lease/LeaseKeepAlive", path="/lease/keepalive", rest=(),
     access=Access.WRITE_LEASE, lane=Lane.EXEMPT, effect=Effect.RENEWAL,
     learners=Learners.NO, retry=Retry.SAFE,
@@ -279,31 +281,31 @@ LEASE_KEEP_ALIVE: Final = Rpc(
 # --- etcdserverpb.Cluster -------------------------------------------------------------------------
 
 MEMBER_ADD: Final = Rpc(
-    "member_add", t.MemberAddRequest, t.MemberAddResponse, Shape.UNARY,
+    "member_add", lambda: (t.MemberAddRequest, t.MemberAddResponse), Shape.UNARY,
     rpc="/etcdserverpb.Cluster/MemberAdd", path="/cluster/member/add", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 MEMBER_REMOVE: Final = Rpc(
-    "member_remove", t.MemberRemoveRequest, t.MemberRemoveResponse, Shape.UNARY,
+    "member_remove", lambda: (t.MemberRemoveRequest, t.MemberRemoveResponse), Shape.UNARY,
     rpc="/etcdserverpb.Cluster/MemberRemove", path="/cluster/member/remove", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 MEMBER_UPDATE: Final = Rpc(
-    "member_update", t.MemberUpdateRequest, t.MemberUpdateResponse, Shape.UNARY,
+    "member_update", lambda: (t.MemberUpdateRequest, t.MemberUpdateResponse), Shape.UNARY,
     rpc="/etcdserverpb.Cluster/MemberUpdate", path="/cluster/member/update", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 MEMBER_LIST: Final = Rpc(
-    "member_list", t.MemberListRequest, t.MemberListResponse, Shape.UNARY,
+    "member_list", lambda: (t.MemberListRequest, t.MemberListResponse), Shape.UNARY,
     rpc="/etcdserverpb.Cluster/MemberList", path="/cluster/member/list", rest=(),
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 MEMBER_PROMOTE: Final = Rpc(
-    "member_promote", t.MemberPromoteRequest, t.MemberPromoteResponse, Shape.UNARY,
+    "member_promote", lambda: (t.MemberPromoteRequest, t.MemberPromoteResponse), Shape.UNARY,
     rpc="/etcdserverpb.Cluster/MemberPromote", path="/cluster/member/promote", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
@@ -312,49 +314,49 @@ MEMBER_PROMOTE: Final = Rpc(
 # --- etcdserverpb.Maintenance ---------------------------------------------------------------------
 
 ALARM: Final = Rpc(
-    "alarm", t.AlarmRequest, t.AlarmResponse, Shape.UNARY,
+    "alarm", lambda: (t.AlarmRequest, t.AlarmResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/Alarm", path="/maintenance/alarm", rest=(),
     access=Access.ROOT_TO_CHANGE, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 STATUS: Final = Rpc(
-    "status", t.StatusRequest, t.StatusResponse, Shape.UNARY,
+    "status", lambda: (t.StatusRequest, t.StatusResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/Status", path="/maintenance/status", rest=(),
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.YES, retry=Retry.SAFE,
 )
 DEFRAGMENT: Final = Rpc(
-    "defragment", t.DefragmentRequest, t.DefragmentResponse, Shape.UNARY,
+    "defragment", lambda: (t.DefragmentRequest, t.DefragmentResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/Defragment", path="/maintenance/defragment", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 HASH: Final = Rpc(
-    "hash", t.HashRequest, t.HashResponse, Shape.UNARY,
+    "hash", lambda: (t.HashRequest, t.HashResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/Hash", path="/maintenance/hash", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 HASH_KV: Final = Rpc(
-    "hash_kv", t.HashKVRequest, t.HashKVResponse, Shape.UNARY,
+    "hash_kv", lambda: (t.HashKVRequest, t.HashKVResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/HashKV", path="/maintenance/hashkv", rest=(),
     access=Access.BACKUP, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 MOVE_LEADER: Final = Rpc(
-    "move_leader", t.MoveLeaderRequest, t.MoveLeaderResponse, Shape.UNARY,
+    "move_leader", lambda: (t.MoveLeaderRequest, t.MoveLeaderResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/MoveLeader", path="/maintenance/transfer-leadership", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 DOWNGRADE: Final = Rpc(
-    "downgrade", t.DowngradeRequest, t.DowngradeResponse, Shape.UNARY,
+    "downgrade", lambda: (t.DowngradeRequest, t.DowngradeResponse), Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/Downgrade", path="/maintenance/downgrade", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 SNAPSHOT: Final = Rpc(
-    "snapshot", t.SnapshotRequest, t.SnapshotResponse, Shape.SERVER_STREAM,
+    "snapshot", lambda: (t.SnapshotRequest, t.SnapshotResponse), Shape.SERVER_STREAM,
     rpc="/etcdserverpb.Maintenance/Snapshot", path="/maintenance/snapshot", rest=(),
     access=Access.BACKUP, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
     learners=Learners.YES, retry=Retry.SAFE,
@@ -363,7 +365,7 @@ SNAPSHOT: Final = Rpc(
 # --- kvstorepb.Log --------------------------------------------------------------------------------
 
 LOG_LEVEL: Final = Rpc(
-    "log_level", t.LogLevelRequest, t.LogLevelResponse, Shape.UNARY,
+    "log_level", lambda: (t.LogLevelRequest, t.LogLevelResponse), Shape.UNARY,
     rpc="/kvstorepb.Log/Level", path="/maintenance/log-level", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.YES, retry=Retry.SAFE,
@@ -372,31 +374,31 @@ LOG_LEVEL: Final = Rpc(
 # --- kvstorepb.Discovery --------------------------------------------------------------------------
 
 LOOKUP: Final = Rpc(
-    "lookup", t.LookupRequest, t.LookupResponse, Shape.UNARY,
+    "lookup", lambda: (t.LookupRequest, t.LookupResponse), Shape.UNARY,
     rpc="/kvstorepb.Discovery/Lookup", path="/discovery/lookup", rest=(),
     access=Access.READ_RANGE, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 HEALTH_REPORT: Final = Rpc(
-    "health_report", t.HealthReportRequest, t.HealthReportResponse, Shape.UNARY,
+    "health_report", lambda: (t.HealthReportRequest, t.HealthReportResponse), Shape.UNARY,
     rpc="/kvstorepb.Discovery/ReportHealth", path="/discovery/health", rest=(),
     access=Access.WRITE_KEY, lane=Lane.WRITES, effect=Effect.RENEWAL,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 EXPIRIES: Final = Rpc(
-    "expiries", t.ExpiriesRequest, t.ExpiriesResponse, Shape.UNARY,
+    "expiries", lambda: (t.ExpiriesRequest, t.ExpiriesResponse), Shape.UNARY,
     rpc="/kvstorepb.Discovery/Expiries", path="/discovery/expiries", rest=(),
     access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 DRAIN_STATUS: Final = Rpc(
-    "drain_status", t.DrainStatusRequest, t.DrainStatusResponse, Shape.UNARY,
+    "drain_status", lambda: (t.DrainStatusRequest, t.DrainStatusResponse), Shape.UNARY,
     rpc="/kvstorepb.Discovery/DrainStatus", path="/discovery/drain", rest=(),
     access=Access.READ_KEY, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 SERVICE_HEALTH: Final = Rpc(
-    "service_health", t.ServiceHealthRequest, t.ServiceHealthResponse, Shape.UNARY,
+    "service_health", lambda: (t.ServiceHealthRequest, t.ServiceHealthResponse), Shape.UNARY,
     rpc="/kvstorepb.Discovery/ServiceHealth", path="/discovery/services", rest=(),
     access=Access.FILTERED, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
@@ -405,7 +407,7 @@ SERVICE_HEALTH: Final = Rpc(
 # --- kvstorepb.Usage ------------------------------------------------------------------------------
 
 TOP: Final = Rpc(
-    "top", t.TopRequest, t.TopResponse, Shape.UNARY,
+    "top", lambda: (t.TopRequest, t.TopResponse), Shape.UNARY,
     rpc="/kvstorepb.Usage/Top", path="/maintenance/top",
     rest=(Rest("GET", "/v1/top"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
@@ -415,7 +417,7 @@ TOP: Final = Rpc(
 # --- kvstorepb.Upgrades ---------------------------------------------------------------------------
 
 UPGRADE: Final = Rpc(
-    "upgrade", t.UpgradeRequest, t.UpgradeResponse, Shape.UNARY,
+    "upgrade", lambda: (t.UpgradeRequest, t.UpgradeResponse), Shape.UNARY,
     rpc="/kvstorepb.Upgrades/Upgrade", path="/maintenance/upgrade", rest=(),
     access=Access.ROOT_TO_CHANGE, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.SAFE,
@@ -424,7 +426,7 @@ UPGRADE: Final = Rpc(
 # --- kvstorepb.Times ------------------------------------------------------------------------------
 
 REPAIR_TIMES: Final = Rpc(
-    "repair_times", t.RepairTimesRequest, t.RepairTimesResponse, Shape.UNARY,
+    "repair_times", lambda: (t.RepairTimesRequest, t.RepairTimesResponse), Shape.UNARY,
     rpc="/kvstorepb.Times/RepairTimes", path="/maintenance/repair-times", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.SAFE,
@@ -433,106 +435,108 @@ REPAIR_TIMES: Final = Rpc(
 # --- etcdserverpb.Auth ----------------------------------------------------------------------------
 
 AUTH_ENABLE: Final = Rpc(
-    "auth_enable", t.AuthEnableRequest, t.AuthEnableResponse, Shape.UNARY,
+    "auth_enable", lambda: (t.AuthEnableRequest, t.AuthEnableResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/AuthEnable", path="/auth/enable", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 AUTH_DISABLE: Final = Rpc(
-    "auth_disable", t.AuthDisableRequest, t.AuthDisableResponse, Shape.UNARY,
+    "auth_disable", lambda: (t.AuthDisableRequest, t.AuthDisableResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/AuthDisable", path="/auth/disable", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 AUTH_STATUS: Final = Rpc(
-    "auth_status", t.AuthStatusRequest, t.AuthStatusResponse, Shape.UNARY,
+    "auth_status", lambda: (t.AuthStatusRequest, t.AuthStatusResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/AuthStatus", path="/auth/status", rest=(),
     access=Access.ANYONE, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 AUTHENTICATE: Final = Rpc(
-    "authenticate", t.AuthenticateRequest, t.AuthenticateResponse, Shape.UNARY,
+    "authenticate", lambda: (t.AuthenticateRequest, t.AuthenticateResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/Authenticate", path="/auth/authenticate", rest=(),
     access=Access.ANYONE, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 USER_ADD: Final = Rpc(
-    "user_add", t.AuthUserAddRequest, t.AuthUserAddResponse, Shape.UNARY,
+    "user_add", lambda: (t.AuthUserAddRequest, t.AuthUserAddResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserAdd", path="/auth/user/add", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 USER_GET: Final = Rpc(
-    "user_get", t.AuthUserGetRequest, t.AuthUserGetResponse, Shape.UNARY,
+    "user_get", lambda: (t.AuthUserGetRequest, t.AuthUserGetResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserGet", path="/auth/user/get", rest=(),
     access=Access.OWN_USER, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 USER_LIST: Final = Rpc(
-    "user_list", t.AuthUserListRequest, t.AuthUserListResponse, Shape.UNARY,
+    "user_list", lambda: (t.AuthUserListRequest, t.AuthUserListResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserList", path="/auth/user/list", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 USER_DELETE: Final = Rpc(
-    "user_delete", t.AuthUserDeleteRequest, t.AuthUserDeleteResponse, Shape.UNARY,
+    "user_delete", lambda: (t.AuthUserDeleteRequest, t.AuthUserDeleteResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserDelete", path="/auth/user/delete", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 USER_CHANGE_PASSWORD: Final = Rpc(
-    "user_change_password", t.AuthUserChangePasswordRequest, t.AuthUserChangePasswordResponse,
-    Shape.UNARY,
+    "user_change_password",
+    lambda: (t.AuthUserChangePasswordRequest, t.AuthUserChangePasswordResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserChangePassword", path="/auth/user/changepw", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 USER_GRANT_ROLE: Final = Rpc(
-    "user_grant_role", t.AuthUserGrantRoleRequest, t.AuthUserGrantRoleResponse, Shape.UNARY,
+    "user_grant_role", lambda: (t.AuthUserGrantRoleRequest, t.AuthUserGrantRoleResponse),
+    Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserGrantRole", path="/auth/user/grant", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 USER_REVOKE_ROLE: Final = Rpc(
-    "user_revoke_role", t.AuthUserRevokeRoleRequest, t.AuthUserRevokeRoleResponse, Shape.UNARY,
+    "user_revoke_role", lambda: (t.AuthUserRevokeRoleRequest, t.AuthUserRevokeRoleResponse),
+    Shape.UNARY,
     rpc="/etcdserverpb.Auth/UserRevokeRole", path="/auth/user/revoke", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLE_ADD: Final = Rpc(
-    "role_add", t.AuthRoleAddRequest, t.AuthRoleAddResponse, Shape.UNARY,
+    "role_add", lambda: (t.AuthRoleAddRequest, t.AuthRoleAddResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleAdd", path="/auth/role/add", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLE_GET: Final = Rpc(
-    "role_get", t.AuthRoleGetRequest, t.AuthRoleGetResponse, Shape.UNARY,
+    "role_get", lambda: (t.AuthRoleGetRequest, t.AuthRoleGetResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleGet", path="/auth/role/get", rest=(),
     access=Access.OWN_ROLE, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLE_LIST: Final = Rpc(
-    "role_list", t.AuthRoleListRequest, t.AuthRoleListResponse, Shape.UNARY,
+    "role_list", lambda: (t.AuthRoleListRequest, t.AuthRoleListResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleList", path="/auth/role/list", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLE_DELETE: Final = Rpc(
-    "role_delete", t.AuthRoleDeleteRequest, t.AuthRoleDeleteResponse, Shape.UNARY,
+    "role_delete", lambda: (t.AuthRoleDeleteRequest, t.AuthRoleDeleteResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleDelete", path="/auth/role/delete", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLE_GRANT_PERMISSION: Final = Rpc(
-    "role_grant_permission", t.AuthRoleGrantPermissionRequest, t.AuthRoleGrantPermissionResponse,
-    Shape.UNARY,
+    "role_grant_permission",
+    lambda: (t.AuthRoleGrantPermissionRequest, t.AuthRoleGrantPermissionResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleGrantPermission", path="/auth/role/grant", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLE_REVOKE_PERMISSION: Final = Rpc(
-    "role_revoke_permission", t.AuthRoleRevokePermissionRequest, t.AuthRoleRevokePermissionResponse,
-    Shape.UNARY,
+    "role_revoke_permission",
+    lambda: (t.AuthRoleRevokePermissionRequest, t.AuthRoleRevokePermissionResponse), Shape.UNARY,
     rpc="/etcdserverpb.Auth/RoleRevokePermission", path="/auth/role/revoke", rest=(),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
@@ -541,20 +545,20 @@ ROLE_REVOKE_PERMISSION: Final = Rpc(
 # --- kvstorepb.Account ----------------------------------------------------------------------------
 
 CHANGE_OWN_PASSWORD: Final = Rpc(
-    "change_own_password", t.OwnPasswordRequest, t.OwnPasswordResponse, Shape.UNARY,
+    "change_own_password", lambda: (t.OwnPasswordRequest, t.OwnPasswordResponse), Shape.UNARY,
     rpc="/kvstorepb.Account/ChangePassword", path="/auth/password",
     rest=(Rest("POST", "/v1/password"),),
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 WHOAMI: Final = Rpc(
-    "whoami", t.WhoamiRequest, t.WhoamiResponse, Shape.UNARY,
+    "whoami", lambda: (t.WhoamiRequest, t.WhoamiResponse), Shape.UNARY,
     rpc="/kvstorepb.Account/Whoami", path="/auth/whoami", rest=(Rest("GET", "/v1/whoami"),),
     access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 KEY_ACCESS: Final = Rpc(
-    "key_access", t.KeyAccessRequest, t.KeyAccessResponse, Shape.UNARY,
+    "key_access", lambda: (t.KeyAccessRequest, t.KeyAccessResponse), Shape.UNARY,
     rpc="/kvstorepb.Account/KeyAccess", path="/auth/access",
     rest=(Rest("GET", "/v1/access/{key}"),),
     access=Access.ADMIN_KEY, lane=Lane.LISTS, effect=Effect.READ,
@@ -564,28 +568,28 @@ KEY_ACCESS: Final = Rpc(
 # --- kvstorepb.Tokens -----------------------------------------------------------------------------
 
 TOKEN_CREATE: Final = Rpc(
-    "token_create", t.TokenCreateRequest, t.TokenCreateResponse, Shape.UNARY,
+    "token_create", lambda: (t.TokenCreateRequest, t.TokenCreateResponse), Shape.UNARY,
     rpc="/kvstorepb.Tokens/Create", path="/auth/token/create",
     rest=(Rest("POST", "/v1/tokens"),),
     access=Access.NEW_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_LIST: Final = Rpc(
-    "token_list", t.TokenListRequest, t.TokenListResponse, Shape.UNARY,
+    "token_list", lambda: (t.TokenListRequest, t.TokenListResponse), Shape.UNARY,
     rpc="/kvstorepb.Tokens/List", path="/auth/token/list",
     rest=(Rest("GET", "/v1/tokens"),),
     access=Access.FILTERED, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 TOKEN_ROTATE: Final = Rpc(
-    "token_rotate", t.TokenRotateRequest, t.TokenRotateResponse, Shape.UNARY,
+    "token_rotate", lambda: (t.TokenRotateRequest, t.TokenRotateResponse), Shape.UNARY,
     rpc="/kvstorepb.Tokens/Rotate", path="/auth/token/rotate",
     rest=(Rest("PATCH", "/v1/tokens/{name}"),),
     access=Access.OWN_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_REVOKE: Final = Rpc(
-    "token_revoke", t.TokenRevokeRequest, t.TokenRevokeResponse, Shape.UNARY,
+    "token_revoke", lambda: (t.TokenRevokeRequest, t.TokenRevokeResponse), Shape.UNARY,
     rpc="/kvstorepb.Tokens/Revoke", path="/auth/token/revoke",
     rest=(Rest("DELETE", "/v1/tokens/{name}"),),
     access=Access.OWN_TOKEN, lane=Lane.EXEMPT, effect=Effect.WRITE,
@@ -595,21 +599,21 @@ TOKEN_REVOKE: Final = Rpc(
 # --- kvstorepb.Issuers ----------------------------------------------------------------------------
 
 ISSUER_SET: Final = Rpc(
-    "issuer_set", t.IssuerSetRequest, t.IssuerSetResponse, Shape.UNARY,
+    "issuer_set", lambda: (t.IssuerSetRequest, t.IssuerSetResponse), Shape.UNARY,
     rpc="/kvstorepb.Issuers/Set", path="/auth/issuer/set",
     rest=(Rest("PUT", "/v1/issuers/{name}"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ISSUER_LIST: Final = Rpc(
-    "issuer_list", t.IssuerListRequest, t.IssuerListResponse, Shape.UNARY,
+    "issuer_list", lambda: (t.IssuerListRequest, t.IssuerListResponse), Shape.UNARY,
     rpc="/kvstorepb.Issuers/List", path="/auth/issuer/list",
     rest=(Rest("GET", "/v1/issuers"), Rest("GET", "/v1/issuers/{name}")),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ISSUER_DELETE: Final = Rpc(
-    "issuer_delete", t.IssuerDeleteRequest, t.IssuerDeleteResponse, Shape.UNARY,
+    "issuer_delete", lambda: (t.IssuerDeleteRequest, t.IssuerDeleteResponse), Shape.UNARY,
     rpc="/kvstorepb.Issuers/Delete", path="/auth/issuer/delete",
     rest=(Rest("DELETE", "/v1/issuers/{name}"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
@@ -619,13 +623,13 @@ ISSUER_DELETE: Final = Rpc(
 # --- v3lockpb.Lock --------------------------------------------------------------------------------
 
 LOCK: Final = Rpc(
-    "lock", t.LockRequest, t.LockResponse, Shape.BLOCKING,
+    "lock", lambda: (t.LockRequest, t.LockResponse), Shape.BLOCKING,
     rpc="/v3lockpb.Lock/Lock", path="/lock/lock", rest=(),
     access=Access.CANDIDATE, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 UNLOCK: Final = Rpc(
-    "unlock", t.UnlockRequest, t.UnlockResponse, Shape.UNARY,
+    "unlock", lambda: (t.UnlockRequest, t.UnlockResponse), Shape.UNARY,
     rpc="/v3lockpb.Lock/Unlock", path="/lock/unlock", rest=(),
     access=Access.UNLOCK, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
@@ -634,31 +638,31 @@ UNLOCK: Final = Rpc(
 # --- v3electionpb.Election ------------------------------------------------------------------------
 
 CAMPAIGN: Final = Rpc(
-    "campaign", t.CampaignRequest, t.CampaignResponse, Shape.BLOCKING,
+    "campaign", lambda: (t.CampaignRequest, t.CampaignResponse), Shape.BLOCKING,
     rpc="/v3electionpb.Election/Campaign", path="/election/campaign", rest=(),
     access=Access.CANDIDATE, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 PROCLAIM: Final = Rpc(
-    "proclaim", t.ProclaimRequest, t.ProclaimResponse, Shape.UNARY,
+    "proclaim", lambda: (t.ProclaimRequest, t.ProclaimResponse), Shape.UNARY,
     rpc="/v3electionpb.Election/Proclaim", path="/election/proclaim", rest=(),
     access=Access.AS_LEADER, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 LEADER: Final = Rpc(
-    "leader", t.LeaderRequest, t.LeaderResponse, Shape.UNARY,
+    "leader", lambda: (t.LeaderRequest, t.LeaderResponse), Shape.UNARY,
     rpc="/v3electionpb.Election/Leader", path="/election/leader", rest=(),
     access=Access.READ_LEADER, lane=Lane.READS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 RESIGN: Final = Rpc(
-    "resign", t.ResignRequest, t.ResignResponse, Shape.UNARY,
+    "resign", lambda: (t.ResignRequest, t.ResignResponse), Shape.UNARY,
     rpc="/v3electionpb.Election/Resign", path="/election/resign", rest=(),
     access=Access.AS_LEADER, lane=Lane.WRITES, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 OBSERVE: Final = Rpc(
-    "observe", t.LeaderRequest, t.LeaderResponse, Shape.SERVER_STREAM,
+    "observe", lambda: (t.LeaderRequest, t.LeaderResponse), Shape.SERVER_STREAM,
     rpc="/v3electionpb.Election/Observe", path="/election/observe", rest=(),
     access=Access.READ_LEADER, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,

@@ -4,6 +4,8 @@ This package ships with the client, so a row names its rules as data. Higher lay
 """
 
 import enum
+from collections.abc import Callable
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import msgspec
@@ -114,19 +116,30 @@ class Rest(NamedTuple):
     path: str
 
 
-class GrpcMethod[RequestT: Record, ResponseT: Record](msgspec.Struct, frozen=True):
+class GrpcMethod[RequestT: Record, ResponseT: Record](msgspec.Struct, frozen=True, dict=True):
     """A method of a gRPC service.
 
     Attributes:
         method: The name of the handler method.
+        messages: Returns the request and response types. It is a function so that a command
+            defines only the messages that it uses.
         rpc: The gRPC path, such as ``/etcdserverpb.KV/Put``.
     """
 
     method: str
-    request: type[RequestT]
-    response: type[ResponseT]
+    messages: Callable[[], tuple[type[RequestT], type[ResponseT]]]
     shape: Shape
     rpc: str
+
+    @cached_property
+    def request(self) -> type[RequestT]:
+        """The type of the request."""
+        return self.messages()[0]
+
+    @cached_property
+    def response(self) -> type[ResponseT]:
+        """The type of the response."""
+        return self.messages()[1]
 
     @property
     def service(self) -> str:

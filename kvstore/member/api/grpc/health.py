@@ -51,8 +51,8 @@ class HealthCheckResponse(Record):
 _CHECK: Final = "/grpc.health.v1.Health/Check"
 _WATCH: Final = "/grpc.health.v1.Health/Watch"
 CALLS: Final = (
-    GrpcMethod("check", HealthCheckRequest, HealthCheckResponse, Shape.UNARY, _CHECK),
-    GrpcMethod("watch", HealthCheckRequest, HealthCheckResponse, Shape.SERVER_STREAM, _WATCH),
+    GrpcMethod("check", lambda: (HealthCheckRequest, HealthCheckResponse), Shape.UNARY, _CHECK),
+    GrpcMethod("watch", lambda: (HealthCheckRequest, HealthCheckResponse), Shape.SERVER_STREAM, _WATCH),
 )
 
 

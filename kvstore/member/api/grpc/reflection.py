@@ -93,8 +93,7 @@ class ServerReflectionResponse(Record):
 CALLS: Final = tuple(
     GrpcMethod(
         "converse",
-        ServerReflectionRequest,
-        ServerReflectionResponse,
+        lambda: (ServerReflectionRequest, ServerReflectionResponse),
         Shape.BIDI_STREAM,
         f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
     )

@@ -36,8 +36,7 @@ class ExampleResponse(Record):
 ROW = msgspec.structs.replace(
     calls.HISTORY,
     method="example",
-    request=ExampleRequest,
-    response=ExampleResponse,
+    messages=lambda: (ExampleRequest, ExampleResponse),
     rpc="/etcdserverpb.KV/Example",
     path="/kv/example",
     rest=(),

@@ -32,7 +32,7 @@ NAMES = {name.rpartition(".")[2]: name for name in DESCRIPTORS.messages}
 RECORDS = sorted(
     (
         record
-        for record in vars(types).values()
+        for record in (getattr(types, name) for name in types.__all__)
         if isinstance(record, type)
         and issubclass(record, types.Record | types.FrozenRecord)
         and record not in (types.Record, types.FrozenRecord, types.StoredRecord)
