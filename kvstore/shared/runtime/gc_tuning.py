@@ -11,6 +11,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
+from itertools import islice
 from typing import Any, Final
 
 from kvstore.util.untracked import untrack
@@ -34,7 +35,7 @@ SECONDS_PER_ITEM: Final = 100e-9
 PAUSE_PER_REHEARSAL: Final = 12
 """How much longer a collection may take than following each reference once (decision 23)."""
 DATA_ITEMS_MIN: Final = 256
-"""A list this long counts as data if it holds only objects that the collector does not track."""
+"""A list, dict or set this large counts as data if the collector tracks none of its items."""
 SLICE_ITEMS: Final = 10_000
 
 _CONTAINERS: Final = (list, tuple, dict, set, frozenset, deque)
@@ -76,7 +77,7 @@ class CycleCollector:
     """Runs a full collection once an hour, or once a day if it would pause the process for long.
 
     A collection cannot be interrupted, so it is first rehearsed in slices. The rehearsal hides
-    lists of keys and records from the collector, so that the pause does not grow with the store.
+    containers of keys and records from the collector, so the pause does not grow with the store.
     It follows the references of all other objects as the collector will, so its duration reflects
     this heap, this CPU and its current load. Garbage lengthens the pause too, so skipping alone
     would never end.
@@ -148,7 +149,7 @@ class CycleCollector:
 
 
 def _take_slice(objects: list[Any]) -> tuple[list[object], int]:
-    """Remove some objects, and stop tracking the lists of data among them.
+    """Remove some objects, and stop tracking the containers of data among them.
 
     Returns:
         The other objects, and the number of items in them.
@@ -160,7 +161,7 @@ def _take_slice(objects: list[Any]) -> tuple[list[object], int]:
         length = len(each) if issubclass(type(each), _CONTAINERS) else 0
         work += 1 + length
         if _is_data(each):
-            # If the list later gains a tracked item, that item merely counts as reachable.
+            # If it later gains a tracked item, that item merely counts as reachable.
             untrack(each)
         else:
             batch.append(each)
@@ -168,9 +169,12 @@ def _take_slice(objects: list[Any]) -> tuple[list[object], int]:
     return batch, items
 
 
-def _is_data(container: object) -> bool:
-    return (
-        type(container) is list
-        and len(container) >= DATA_ITEMS_MIN
-        and not any(map(gc.is_tracked, container[:SLICE_ITEMS]))
-    )
+def _is_data(container: Any) -> bool:
+    kind = type(container)
+    if kind not in (list, dict, set) or len(container) < DATA_ITEMS_MIN:
+        return False
+    # A copy takes one step, so no thread can change the container meanwhile.
+    items = list(islice(container, SLICE_ITEMS))
+    if kind is dict:
+        items += list(islice(container.values(), SLICE_ITEMS))
+    return not any(map(gc.is_tracked, items))

@@ -128,6 +128,28 @@ async def test_history_does_not_lengthen_the_pause(keys: int) -> None:
     assert (old(), collector.skipped_total) == (None, 0)
 
 
+async def test_collection_does_not_visit_the_keys_of_a_store_created_after_startup() -> None:
+    async def references() -> int:
+        await collector_for(60.0).collect()
+        return len(gc.get_referents(*gc.get_objects()))
+
+    store = Store()
+    before = await references()
+    for number in range(20_000):
+        store.put(b"config/%d" % number, b"value", 0)
+        store.publish()
+    assert await references() - before < 2_000
+
+
+async def test_only_dicts_and_sets_of_data_are_hidden() -> None:
+    keys = [b"%d" % number for number in range(DATA_ITEMS_MIN)]
+    leases, members = dict.fromkeys(keys, 7), set(keys)
+    by_key, by_connection = {key: Connection() for key in keys}, {Connection(): 0 for _ in keys}
+    await collector_for(1.0).collect()
+    assert not any(map(gc.is_tracked, (leases, members)))
+    assert all(map(gc.is_tracked, (by_key, by_connection)))
+
+
 async def test_hidden_list_keeps_its_items_alive_and_frees_them() -> None:
     data: list[object] = [b"key"] * DATA_ITEMS_MIN
     await collector_for(1.0).collect()
