@@ -175,3 +175,4 @@ nav:
           - docs/internals/decisions/0028-routine-reports-yield-to-deliveries.md
           - docs/internals/decisions/0029-a-team-is-a-name-prefix.md
           - docs/internals/decisions/0030-changes-carry-conflict-ranges.md
+          - docs/internals/decisions/0031-long-running-processes-pin-their-modules.md

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.errors import is_too_large
 from kvstore.client.lowlevel import has_message, is_emergency, is_unknown_call, run
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.types import calls
@@ -14,6 +13,7 @@ from kvstore.types.prefixes import GATEWAYS, prefix_end
 from kvstore.util.quoting import escape_bytes, escape_text
 lazy from kvstore.changes import engine, writer
 lazy from kvstore.changes.consequences.reader import Reader
+lazy from kvstore.changes.errors import is_too_large
 lazy from kvstore.changes.permissions import forbidden_keys
 lazy from kvstore.changes.policies import Policies
 lazy from kvstore.changes.rollouts import PrefixActivity

@@ -1,9 +1,9 @@
 """The errors with which the engine rejects a change."""
 
 from kvstore import types as t
-from kvstore.client.lowlevel import is_stale_token
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.util.quoting import escape_bytes, some_of
+lazy from kvstore.client.lowlevel import is_stale_token
 
 HOW_TO_FORCE = "pass --force, or 'force' over REST and in Python"
 

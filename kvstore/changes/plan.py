@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kvstore.changes.policies import Policies
-from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
 from kvstore.documents.planning.changes import PlannedChange
-from kvstore.documents.planning.planner import ChangeSet
 from kvstore.documents.type_markers import type_changes
 from kvstore.types import ChangeResponse, InstanceReport, Notice, NoticeKind, Policy, Rollout
 from kvstore.util.prefixes import common_folder, common_prefix
+lazy from kvstore.changes.rollouts import PrefixActivity, abort_warning, describe
+lazy from kvstore.documents.planning.planner import ChangeSet
 
 
 class Plan(NamedTuple):

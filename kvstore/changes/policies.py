@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from kvstore.client.lowlevel import is_emergency, is_unknown_call
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import (
     SYSTEM_PREFIX,
@@ -19,6 +18,7 @@ from kvstore.types import (
 from kvstore.types.policy_change import rename_losses
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import escape_bytes, some_of
+lazy from kvstore.client.lowlevel import is_emergency, is_unknown_call
 lazy from kvstore.documents.building import DocumentShape
 lazy from kvstore.schemas.document import DOCUMENT_SECONDS, document_shape
 lazy from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded

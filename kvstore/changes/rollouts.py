@@ -4,11 +4,11 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import kvstore.types as t
-from kvstore.client.settings.config_view import is_unsupported
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.prefixes import common_prefix
 from kvstore.util.quoting import command, counted, escape_bytes, escape_text, some_of
+lazy from kvstore.client.settings.config_view import is_unsupported
 
 if TYPE_CHECKING:
     from kvstore.changes.consequences import KeyChanges

@@ -1,7 +1,11 @@
 """The process entry point, for the ``kvstore`` script and ``python -m kvstore.cli``."""
 
+import atexit
 import gc
+import os
 import sys
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from kvstore.shared.runtime.first_process import leave_first_process
@@ -21,10 +25,21 @@ def run() -> int:
     block_hangup()
     leave_first_process()
     gc.set_threshold(YOUNG_OBJECTS_MAX)
-    code = main()
-    # Skip the collection at exit too. It takes an eighth of the time of `kvstore get`.
-    gc.freeze()
-    return code
+    codes: list[int] = []
+    # This handler is the first, so it runs after all others, and after the threads have ended.
+    atexit.register(_exit_without_teardown, codes, os._exit)
+    codes.append(main())
+    return codes[0]
+
+
+def _exit_without_teardown(codes: list[int], exit_now: Callable[[int], object]) -> None:
+    """Exit once the command has returned. Freeing its modules would take a fifth of a ``get``."""
+    # If output is lost, the interpreter's own exit reports that.
+    with suppress(OSError, ValueError):
+        for stream in filter(None, (sys.stdout, sys.stderr)):
+            stream.flush()
+        if codes:
+            exit_now(codes[0])
 
 
 def run_as_module() -> int:

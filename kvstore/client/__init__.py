@@ -4,7 +4,6 @@ from kvstore.client.base import prefix_end
 from kvstore.client.browse import Child, KeyVersion, Revisions, RevisionTime
 from kvstore.client.models import Change, Item, Resynced, TxnResult
 from kvstore.client.rpc.client import Client
-from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResults
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.pool import Endpoint
 from kvstore.client.transport.retry import UnreachableError, is_transient
@@ -46,6 +45,7 @@ lazy from kvstore.client.recipes.lock import (
 lazy from kvstore.client.recipes.mirror import AsyncMirror, Mirror
 lazy from kvstore.client.recipes.queue import AsyncTask, Task
 lazy from kvstore.client.rpc.watch import Watch
+lazy from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResults
 lazy from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
 lazy from kvstore.client.store import Store
 lazy from kvstore.client.watch.changes import AsyncChanges, Changes

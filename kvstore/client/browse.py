@@ -10,11 +10,11 @@ import msgspec
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.models import Item
-from kvstore.client.search import SearchResults
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, BlockingIterator
 from kvstore.types import calls
+lazy from kvstore.client.search import SearchResults
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)

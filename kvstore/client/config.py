@@ -11,9 +11,9 @@ from typing import Final
 lazy import difflib
 
 from kvstore.file_advice import why_unreadable
-from kvstore.util.text_encoding import decode_text
 lazy from kvstore.util import yaml_reader
 lazy from kvstore.util.durations import nanoseconds
+lazy from kvstore.util.text_encoding import decode_text
 
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
 BACKUP_KEY_FILE: Final = "backup.key"

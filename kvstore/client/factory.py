@@ -5,9 +5,11 @@ import os
 import ssl
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Any
+from functools import cache, partial
+from importlib import import_module
+from typing import Any, Final
 
+from kvstore import types
 from kvstore.client.async_store import AsyncStore
 from kvstore.client.config import CONFIG_VARIABLE, from_environment, merge, seconds, split_user
 from kvstore.client.reloading import SettingsFiles
@@ -17,8 +19,17 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls, TlsOption
 from kvstore.client.transport.token import credentials
 from kvstore.client.transport.tracker import ClusterTracker
-from kvstore.types.calls import CALLS
 lazy from kvstore.client.transport.aio import AsyncTransport
+
+_LATE_MODULES: Final = (
+    "fractions",
+    "kvstore.client.rpc.stream",
+    "kvstore.client.rpc.watch",
+    "kvstore.types.teams",
+    "selectors",
+    "shlex",
+)
+"""The modules that the client imports lazily only so that commands start faster."""
 
 
 def connect(
@@ -154,15 +165,22 @@ def _resolve(
 
 def _following[T: Failover[Any]](kind: Callable[..., T], files: SettingsFiles) -> T:
     """Create a transport that follows the files and the cluster's members."""
-    # Define all messages now: an upgrade may replace their files while the application runs.
-    for row in CALLS:
-        row.messages()
+    _load_client()
     settings = files.settings
     urls = settings.urls if "endpoints" in files.values else None
     timeout = seconds(files.values, default=TIMEOUT_SECONDS)
     transport = kind(urls, timeout, tls=settings.context, clock=since_boot)
     transport.follow(ClusterTracker(files))
     return transport
+
+
+@cache
+def _load_client() -> None:
+    """Load the whole client, because an application may outlast an upgrade of its packages."""
+    for name in _LATE_MODULES:
+        import_module(name)
+    for name in types.__all__:
+        getattr(types, name)
 
 
 def since_boot() -> float:

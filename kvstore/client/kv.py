@@ -22,8 +22,8 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.errors import KvError
 from kvstore.types import calls
-from kvstore.types.definitions import DEFINITIONS, written_definition
 from kvstore.types.prefixes import changes_gateway, gateway_part
+lazy from kvstore.types.definitions import DEFINITIONS, written_definition
 
 
 class KeyOperations:

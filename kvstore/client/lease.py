@@ -11,9 +11,9 @@ from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run_callback
 from kvstore.client.watch.status import FollowStatus
-from kvstore.client.watch.wait import wait_event, wait_quorum
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
+lazy from kvstore.client.watch.wait import wait_event, wait_quorum
 
 TTL_SECONDS: Final = 10
 RENEWALS_PER_TTL: Final = 3

@@ -10,7 +10,7 @@ from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import Event, KeyValue, RangeRequest, RangeResponse, calls
+lazy from kvstore.types import Event, KeyValue, RangeRequest, RangeResponse, calls
 
 PAGE_ITEMS: Final = 1_000
 

@@ -13,12 +13,27 @@ from kvstore.client.browse import (
     read_history,
     read_revisions,
 )
-from kvstore.client.discovery.registry import Details, Instance, Registration, instances
-from kvstore.client.documents import apply_document
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, BaseLease, Lease
 from kvstore.client.models import Change, Item, Pages, Resynced, TxnResult, range_of
-from kvstore.client.prefix_history import (
+from kvstore.client.search import SearchResults
+from kvstore.client.suggestions import missing_attribute
+from kvstore.client.transport.attribution import attributed, checked
+from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.sync import Transport
+from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
+from kvstore.client.watch.status import OnStatus
+from kvstore.types import (
+    DEFAULT_STEPS,
+    ChangeResponse,
+    Compare,
+    ConfigApplyResponse,
+    RequestOp,
+    SearchPlace,
+)
+lazy from kvstore.client.discovery.registry import Details, Instance, Registration, instances
+lazy from kvstore.client.documents import apply_document
+lazy from kvstore.client.prefix_history import (
     PrefixChange,
     PrefixState,
     logged,
@@ -30,27 +45,12 @@ from kvstore.client.prefix_history import (
     send_change,
     undo_request,
 )
-from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
-from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
-from kvstore.client.recipes.mirror import Mirror, OnChange
-from kvstore.client.recipes.queue import Task, once, push
-from kvstore.client.search import SearchResults
-from kvstore.client.settings.live import LiveSettings
-from kvstore.client.suggestions import missing_attribute
-from kvstore.client.transport.attribution import attributed, checked
-from kvstore.client.transport.json_codec import Data, as_bytes
-from kvstore.client.transport.sync import Transport
-from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
-from kvstore.client.watch.changes import Changes
-from kvstore.client.watch.status import OnStatus
-from kvstore.types import (
-    DEFAULT_STEPS,
-    ChangeResponse,
-    Compare,
-    ConfigApplyResponse,
-    RequestOp,
-    SearchPlace,
-)
+lazy from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
+lazy from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
+lazy from kvstore.client.recipes.mirror import Mirror, OnChange
+lazy from kvstore.client.recipes.queue import Task, once, push
+lazy from kvstore.client.settings.live import LiveSettings
+lazy from kvstore.client.watch.changes import Changes
 
 type OnLost = Callable[[], object] | None
 

@@ -7,8 +7,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from kvstore.documents.merging import Setting
-from kvstore.documents.properties import Path, dotnet_name, shown
+lazy from kvstore.documents.merging import Setting
+lazy from kvstore.documents.properties import Path, dotnet_name, shown
 
 DOTNET: Final = "dotnet"
 

@@ -13,15 +13,6 @@ from typing import Any, Final, NamedTuple, Protocol
 from kvstore.documents.dotnet import DOTNET, beside_lists, dotnet_settings
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
-from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
-from kvstore.documents.properties import (
-    PROPERTY_OF,
-    Path,
-    dotted_key,
-    is_spring_condition,
-    spellings_in,
-)
-from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
     DEPTH_MAX,
@@ -36,6 +27,15 @@ from kvstore.documents.values import (
     unquoted_kind,
     without_newline,
 )
+lazy from kvstore.documents.merging import Merge, Setting, document_of, has_dotted
+lazy from kvstore.documents.properties import (
+    PROPERTY_OF,
+    Path,
+    dotted_key,
+    is_spring_condition,
+    spellings_in,
+)
+lazy from kvstore.documents.schema_shape import Shape, type_name
 
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
 """Without a schema or a type, a key with one of these endings holds a document."""

@@ -6,8 +6,8 @@ from typing import Final
 
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer, ParsedLayers, type_warning
-from kvstore.documents.schema_shape import Shape
 from kvstore.util.quoting import escape_bytes, some_of
+lazy from kvstore.documents.schema_shape import Shape
 
 _NAMES: Final = {"boolean": "a Boolean", "number": "a number"}
 _BYTES_MAX: Final = 64

@@ -8,7 +8,6 @@ from typing import Any, Final
 lazy import javaproperties
 
 from kvstore.documents.dotnet import DOTNET
-from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
 from kvstore.documents.values import WrittenFloat, WrittenInt, encode_json
 from kvstore.documents.variable_names import (
     SEPARATOR,
@@ -16,7 +15,8 @@ from kvstore.documents.variable_names import (
     is_variable_name,
     split_separator,
 )
-from kvstore.documents.yaml_output import yaml_lines
+lazy from kvstore.documents.properties import ItemPath, Owners, dotted_name, shown, variable_of
+lazy from kvstore.documents.yaml_output import yaml_lines
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 COMMON_FORMATS: Final = ("json", "yaml", "properties")

@@ -4,11 +4,11 @@ YAML follows the 1.2 core schema, so ``NO``, ``on``, ``12:30`` and dates are str
 are always strings, as in JSON. Errors never quote the value, because it may be a secret.
 """
 
-import json
 import math
 import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
+lazy import json
 
 import msgspec
 

@@ -20,7 +20,6 @@ from kvstore.member.config import tls_ports
 from kvstore.member.config.tls_ports import Ports
 from kvstore.member.config.tracing import tracing_settings
 from kvstore.member.console.csrf import CsrfPolicy
-from kvstore.member.console.read_only import ReadOnlyInterceptor
 from kvstore.member.console.session import ConsoleSettings
 from kvstore.member.heap_trimming import keep_heap_trimmed, trim_heap
 from kvstore.member.metrics import audit as audit_metrics
@@ -41,16 +40,12 @@ from kvstore.member.node.sliced_task import READING_SECONDS
 from kvstore.member.node.startup.cluster_query import over_http
 from kvstore.member.node.startup_files import watch_files
 from kvstore.member.node.storage.data_dir import check_not_foreign
-from kvstore.member.node.tracing import Traces
 from kvstore.member.node.transport.http import INCOMING_MAX, HttpNetwork
 from kvstore.member.node.transport.interfaces import Network, NetworkError
 from kvstore.member.rollout_leader import LeaderRollouts
 from kvstore.member.rpc import service as services
-from kvstore.member.rpc.audit import CLOSE_SECONDS as AUDIT_CLOSE_SECONDS
-from kvstore.member.rpc.audit import AuditInterceptor, AuditLog
 from kvstore.member.rpc.interceptor import Interceptor
 from kvstore.member.rpc.service import Service
-from kvstore.member.rpc.tracing import TracingInterceptor
 from kvstore.member.server import client_metrics
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.server import ClientServer
@@ -63,14 +58,19 @@ from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
 from kvstore.shared.runtime.gc_tuning import BurstThreshold, CycleCollector, tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
-from kvstore.shared.tracing.export import Exporter
-from kvstore.shared.tracing.settings import TracingSettings
-from kvstore.shared.tracing.spans import Span, encoded
 from kvstore.util.time_slicing import ClockBudget
 from kvstore.waiting import wait_done
 from raft.errors import RaftError
 from wal.disk import OsDisk
 from wal.errors import WalError, disk_error, error_message
+lazy from kvstore.member.console.read_only import ReadOnlyInterceptor
+lazy from kvstore.member.node.tracing import Traces
+lazy from kvstore.member.rpc.audit import CLOSE_SECONDS as AUDIT_CLOSE_SECONDS
+lazy from kvstore.member.rpc.audit import AuditInterceptor, AuditLog
+lazy from kvstore.member.rpc.tracing import TracingInterceptor
+lazy from kvstore.shared.tracing.export import Exporter
+lazy from kvstore.shared.tracing.settings import TracingSettings
+lazy from kvstore.shared.tracing.spans import Span, encoded
 
 if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig

@@ -10,7 +10,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 import kvstore.types as t
-from kvstore.client import is_transient
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.node import Node
 from kvstore.member.rpc.records.rollouts import (
@@ -23,14 +22,15 @@ from kvstore.member.rpc.records.rollouts import (
 )
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.service import Service
-from kvstore.rollouts.api import POLL_SECONDS
-from kvstore.rollouts.driver import Driver, scope_of
-from kvstore.rollouts.machine.effects import Observation, RollBack
-from kvstore.rollouts.machine.findings import verdict_of
-from kvstore.rollouts.machine.state import Stage, State
-from kvstore.rollouts.machine.steps import step
-from kvstore.rollouts.messages import rollback_reason
 from kvstore.store.mvcc.keyrange import prefix_end
+lazy from kvstore.client import is_transient
+lazy from kvstore.rollouts.api import POLL_SECONDS
+lazy from kvstore.rollouts.driver import Driver, scope_of
+lazy from kvstore.rollouts.machine.effects import Observation, RollBack
+lazy from kvstore.rollouts.machine.findings import verdict_of
+lazy from kvstore.rollouts.machine.state import Stage, State
+lazy from kvstore.rollouts.machine.steps import step
+lazy from kvstore.rollouts.messages import rollback_reason
 
 log = logging.getLogger("kvstore.server")
 

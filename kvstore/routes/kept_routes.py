@@ -17,6 +17,8 @@ lazy from kvstore.routes.route_index import RouteIndex, StoredRoute, stored_rout
 PAGE_KEYS: Final = 1_000
 
 type Read = Callable[[t.RangeRequest], Awaitable[t.RangeResponse]]
+type _Base = RouteIndex | None
+"""An alias, so that ``NamedTuple`` reads the annotation without loading the module."""
 
 
 class RouteUpdate(NamedTuple):
@@ -28,7 +30,7 @@ class RouteUpdate(NamedTuple):
         keys: All keys at the revision, or None if none has been deleted.
     """
 
-    base: RouteIndex | None
+    base: _Base
     revision: int
     values: dict[bytes, bytes]
     keys: set[bytes] | None

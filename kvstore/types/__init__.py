@@ -357,7 +357,12 @@ lazy from kvstore.types.recent_changes import (
     RevisionSummary,
     RolloutEnding,
 )
-lazy from kvstore.types.redaction import FRAGMENT_LENGTH, REASON_LENGTH_MAX, SECRET_BYTES_MAX, redact
+lazy from kvstore.types.redaction import (
+    FRAGMENT_LENGTH,
+    REASON_LENGTH_MAX,
+    SECRET_BYTES_MAX,
+    redact,
+)
 lazy from kvstore.types.reports import (
     DEPARTURE_DRAINED,
     DEPARTURE_REMOVED,

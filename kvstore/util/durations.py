@@ -1,9 +1,9 @@
 """Parses and formats durations: Go's, such as ``1h30m``, ``1.5s`` and ``0``, and days (``1d``)."""
 
 import re
-from fractions import Fraction
 from functools import lru_cache
 from typing import Final
+lazy from fractions import Fraction
 
 _UNITS: Final = {
     "ns": 1,

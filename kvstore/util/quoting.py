@@ -1,9 +1,9 @@
 """Quoting and escaping of keys and values for display."""
 
 import re
-import shlex
 from collections.abc import Sequence
 from typing import Final
+lazy import shlex
 
 _UNUSUAL: Final = re.compile(r"[^ !#-\[\]-~]")
 _UNUSUAL_UNQUOTED: Final = re.compile(r"[^ -\[\]-~]")

@@ -2,8 +2,8 @@
 
 import math
 import re
-from fractions import Fraction
 from typing import Final
+lazy from fractions import Fraction
 
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])(i)?)?b?")
 _BINARY_UNITS: Final = ("bytes", "KiB", "MiB", "GiB")

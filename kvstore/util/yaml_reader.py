@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import msgspec
-import yaml
+lazy import yaml
 
 DEPTH_MAX: Final = 64
 """The maximum nesting of mappings and sequences."""

@@ -13,6 +13,7 @@ import json
 import os
 import sys
 import time
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
@@ -29,6 +30,14 @@ def load(name: str) -> None:
             import_module(str(node.module))
     if name in ("serve", "gateway", "agent"):
         import_module("uvloop")
+    # Earlier releases lack some of these modules.
+    with suppress(ImportError):
+        if name == "serve":
+            # Most tests use these, and each fork would otherwise load its own copy.
+            for feature in ("member.server.aiohttp_app", "rollouts.driver", "changes.engine"):
+                import_module("kvstore." + feature)
+        if name in ("serve", "gateway", "agent"):
+            import_module("kvstore.shared.runtime.pinned_modules").pin_server_modules()
 
 
 def fork_on_request() -> Any:

@@ -5,8 +5,8 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
-from kvstore.changes.checks.empty_layers import mark_notice
 from kvstore.changes.consequences import notices_for
+lazy from kvstore.changes.checks.empty_layers import mark_notice
 
 
 def _is_news(change: Change) -> bool:

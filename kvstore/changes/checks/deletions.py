@@ -5,10 +5,10 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, ErrorFinding
-from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import KvError
 from kvstore.types.batch import nested_operations
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.client.neighbors import check_neighbors
 
 
 async def _too_wide(change: Change) -> AsyncIterator[t.Notice]:

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
 from kvstore.changes.consequences import WARNINGS_MAX, truncation
-from kvstore.changes.consequences.keys import subsystem_objections
 from kvstore.changes.exemptions import Exemption
 from kvstore.types import NoticeKind
 from kvstore.types.prefixes import GATEWAY
+lazy from kvstore.changes.consequences.keys import subsystem_objections
 
 
 async def _objections(change: Change) -> AsyncIterator[t.Notice]:

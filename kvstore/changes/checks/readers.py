@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
 from kvstore.changes.consequences import KeyChanges
-from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
-from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import NoticeKind, calls
 from kvstore.util.quoting import command, escape_bytes, escape_text, some_of
+lazy from kvstore.changes.errors import is_too_large
+lazy from kvstore.client.lowlevel import is_unknown_call
 
 
 async def _effects(change: Change) -> AsyncIterator[t.Notice]:

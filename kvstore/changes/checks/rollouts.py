@@ -5,9 +5,9 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, ErrorFinding
-from kvstore.changes.errors import ChangeConflictError
-from kvstore.changes.rollouts import describe, write_warnings
 from kvstore.errors import ErrorKind
+lazy from kvstore.changes.errors import ChangeConflictError
+lazy from kvstore.changes.rollouts import describe, write_warnings
 
 
 async def _affected(change: Change) -> AsyncIterator[t.Notice]:

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, ErrorFinding
 from kvstore.changes.checks.permissions import precedes_store
-from kvstore.changes.errors import is_too_large
 from kvstore.changes.host import Host
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text
 lazy from kvstore.changes.draft import Draft
+lazy from kvstore.changes.errors import is_too_large
 lazy from kvstore.changes.policies import Policies
 lazy from kvstore.changes.reads import read_listing
 lazy from kvstore.documents.keys import is_lock_key

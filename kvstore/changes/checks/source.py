@@ -5,9 +5,9 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check, ErrorFinding
-from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import ErrorKind
 from kvstore.util.quoting import command
+lazy from kvstore.changes.errors import ChangeConflictError
 
 
 async def _objection(change: Change) -> AsyncIterator[t.Notice]:

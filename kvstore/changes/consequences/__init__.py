@@ -11,7 +11,6 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.changes.consequences.changes import KeyChanges
-from kvstore.changes.consequences.keys import key_warnings, lease_warnings
 from kvstore.changes.consequences.reader import Reader
 from kvstore.errors import KvError
 from kvstore.types.prefixes import ISSUERS, ROUTES
@@ -19,6 +18,7 @@ lazy from kvstore.changes.consequences.access import access_warnings
 lazy from kvstore.changes.consequences.access_summary import access_summary
 lazy from kvstore.changes.consequences.cluster import cluster_warnings
 lazy from kvstore.changes.consequences.gateway import compaction_warnings, route_plan
+lazy from kvstore.changes.consequences.keys import key_warnings, lease_warnings
 
 __all__ = [
     "WARNINGS_MAX",

@@ -7,7 +7,7 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.changes.consequences.reader import Reader
-from kvstore.client import prefix_end
+lazy from kvstore.client import prefix_end
 
 if TYPE_CHECKING:
     from kvstore.documents.planning.changes import PlannedChange

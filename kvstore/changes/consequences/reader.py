@@ -4,11 +4,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import types as t
-from kvstore.client import UnreachableError, prefix_end
-from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types.calls import CALLS
 from kvstore.util.quoting import escape_text
+lazy from kvstore.client import UnreachableError, prefix_end
+lazy from kvstore.client.lowlevel import is_unknown_call
 
 if TYPE_CHECKING:
     from kvstore.changes.send import Send

@@ -39,6 +39,7 @@ from kvstore.member.backup.metrics import BackupMetrics
 from kvstore.tools.common.hints import describe_error
 from wal.disk import OsDisk
 from wal.errors import DiskFullError, WalError, disk_error
+lazy from kvstore.shared.runtime.pinned_modules import pin_server_modules
 
 log = logging.getLogger("kvstore.backup")
 
@@ -144,6 +145,7 @@ def backup(
         # Only a service may leave the age unknown: its retries fail often enough for their alert.
         metrics.last_success = metrics.last_success or None
         _listen(listen_metrics_urls, metrics)
+        pin_server_modules("pyrage")
         follow_cluster(client)
         try:
             job.run_every(every)

@@ -8,22 +8,22 @@ from typing import Final
 
 import click
 
-from kvstore.changes.consequences import Reader, summary_of
-from kvstore.changes.permissions import (
+from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
+from kvstore.cli.common.output import counted, show
+from kvstore.client.lowlevel import run
+from kvstore.errors import ErrorKind
+lazy from kvstore.changes.consequences import Reader, summary_of
+lazy from kvstore.changes.permissions import (
     DENIED,
     check_deletable,
     check_root,
     check_writable,
     describe_range,
 )
-from kvstore.changes.policies import Policies
-from kvstore.cli.common.consequences import warn_about
-from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
-from kvstore.cli.common.output import counted, show
-from kvstore.client import Client, KvError, Store
-from kvstore.client.lowlevel import run
-from kvstore.errors import ErrorKind
-from kvstore.types import (
+lazy from kvstore.changes.policies import Policies
+lazy from kvstore.cli.common.consequences import warn_about
+lazy from kvstore.client import Client, KvError, Store
+lazy from kvstore.types import (
     AuthRoleDeleteRequest,
     AuthRoleRevokePermissionRequest,
     AuthUserDeleteRequest,

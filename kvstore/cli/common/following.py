@@ -16,6 +16,7 @@ from kvstore.client import config as client_config
 from kvstore.client.lowlevel import ClusterTracker, ConnectionSettings, SettingsFiles
 from kvstore.errors import KvError
 from kvstore.shared.runtime.file_checks import FileCheck
+from kvstore.shared.runtime.pinned_modules import pin_client_modules
 
 log = logging.getLogger("kvstore.client")
 
@@ -23,8 +24,10 @@ log = logging.getLogger("kvstore.client")
 def follow_cluster(client: Client, *checks: FileCheck) -> None:
     """Keep a client's credentials and endpoints up to date until the command ends.
 
-    ``checks`` run on the same schedule, to reload any other files that the command uses.
+    ``checks`` run on the same schedule, to reload any other files that the command uses. The
+    command's own code must not change, so its modules are pinned.
     """
+    pin_client_modules()
     if isinstance(client, SessionClient):
         # A session must not follow the cluster to other endpoints or CAs.
         watch_files(*checks)

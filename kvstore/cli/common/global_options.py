@@ -21,9 +21,9 @@ from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer, run
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.tools.errors import NoHealthReportError
-from kvstore.types import StatusRequest, calls
 from kvstore.util.quorum_advice import RESTORE_MAJORITY
 lazy from kvstore.tools.doctor.probe import is_leaderless
+lazy from kvstore.types import StatusRequest, calls
 lazy from kvstore.util.durations import nanoseconds
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")

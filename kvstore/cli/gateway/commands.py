@@ -51,6 +51,7 @@ lazy from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
 lazy from kvstore.gateway.shared_memory import SharedBuffers
 lazy from kvstore.gateway.worker import Worker, WorkerSettings
 lazy from kvstore.routes.headers.client_ip import Networks, read_networks, read_trusted_headers
+lazy from kvstore.shared.runtime.pinned_modules import pin_server_modules
 lazy from kvstore.shared.tracing.settings import TracingSettings, read_environment
 
 if TYPE_CHECKING:
@@ -205,6 +206,7 @@ def run(
     count = workers or cpu_count()
     from kvstore.gateway import worker  # noqa: PLC0415 - must load before the ports open
 
+    pin_server_modules("dns")
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
     headers = read_trusted_headers(filter(str.strip, trusted_headers.split(",")), proxies)
     listen = listen if listen or listen_public else [DEFAULT_ADDRESS]

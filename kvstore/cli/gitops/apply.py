@@ -52,6 +52,7 @@ from kvstore.tools.rollout.kept_files import check_deletions
 from kvstore.tools.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
 from kvstore.types import ChangeResponse, InstanceReport, KeysSource
 from kvstore.util.quoting import some_of
+lazy from kvstore.shared.runtime.pinned_modules import pin_server_modules
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -121,6 +122,7 @@ def apply(client: Client, location: Path, **options: Any) -> int:
         options=read_options(options),
     )
     logs.set_up("info", "text", sys.stderr)
+    pin_server_modules()
     follow_cluster(client)
     loop = ApplyLoop(
         Store(client.transport), states, change_settings(options), message=options["message"]

@@ -9,30 +9,30 @@ from typing import Any
 import click
 
 from kvstore import types as t
-from kvstore.changes.policies import Policies
-from kvstore.cli.common.changing import make_change
 from kvstore.cli.common.consequences import warn_about_rollouts
-from kvstore.cli.common.diff import difference
 from kvstore.cli.common.escaping import escape_bytes, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
-from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import parse_time
-from kvstore.cli.keys.hints import likely_command
-from kvstore.cli.keys.recent_changes import EARLIEST, show_recent_changes
 from kvstore.cli.keys.revision_details import VALUE_WIDTH, attribution, by, details, local_time
-from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.browse import milliseconds
 from kvstore.client.lowlevel import run
-from kvstore.documents.planning.changes import PlannedChange, batch_of
-from kvstore.documents.type_markers import is_implied, is_marker
 from kvstore.errors import ErrorKind
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK, calls
 from kvstore.util.quoting import command
+lazy from kvstore.changes.policies import Policies
+lazy from kvstore.cli.common.changing import make_change
+lazy from kvstore.cli.common.diff import difference
+lazy from kvstore.cli.common.output_json import encode_printable, named
+lazy from kvstore.cli.keys.hints import likely_command
+lazy from kvstore.cli.keys.recent_changes import EARLIEST, show_recent_changes
+lazy from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
+lazy from kvstore.documents.planning.changes import PlannedChange, batch_of
+lazy from kvstore.documents.type_markers import is_implied, is_marker
+lazy from kvstore.tools.gitops.past import requiring_prefix_history
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))

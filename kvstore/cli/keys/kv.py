@@ -10,9 +10,6 @@ import click
 
 import kvstore.types as t
 from kvstore.changes.client import run_change
-from kvstore.changes.permissions import describe_range
-from kvstore.changes.policies import Policies
-from kvstore.changes.unmasked import describe_neighbors, masking_advice
 from kvstore.cli.common.changing import (
     batch_change,
     force_deletion_option,
@@ -30,9 +27,6 @@ from kvstore.cli.common.global_options import (
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import is_interactive, show, write_line, write_pair
 from kvstore.cli.common.param_types import LEASE_ID, encoded, range_options
-from kvstore.cli.common.stdin import announce_input
-from kvstore.cli.keys.get import selected_range
-from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 from kvstore.cli.rollout.options import optional_rollout
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import is_unknown_call, run
@@ -40,6 +34,12 @@ from kvstore.client.neighbors import SAMPLE_KEYS
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.changes.permissions import describe_range
+lazy from kvstore.changes.policies import Policies
+lazy from kvstore.changes.unmasked import describe_neighbors, masking_advice
+lazy from kvstore.cli.common.stdin import announce_input
+lazy from kvstore.cli.keys.get import selected_range
+lazy from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 lazy from kvstore.cli.rollout.single_key import roll_out_key
 lazy from kvstore.client import Store
 lazy from kvstore.tools.expiring_put import put_with_ttl

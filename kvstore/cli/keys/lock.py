@@ -24,6 +24,7 @@ from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.signals import POLL_SECONDS
 from kvstore.tools.processes.watchdog import watchdog
 from kvstore.types import Event, EventType, KeyValue, ResponseHeader
+lazy from kvstore.shared.runtime.pinned_modules import pin_client_modules
 
 GRACE_SECONDS: Final = 5.0
 EXPIRED: Final = (
@@ -51,6 +52,7 @@ def lock(client: Client, name: str, command: tuple[str, ...], ttl: int) -> int:
     the lease is lost or this process is killed. Exits with COMMAND's exit code. Without COMMAND,
     prints the key and holds the lock until Ctrl-C.
     """
+    pin_client_modules()
     lost = threading.Event()
     with _acquired(client, name, b"", ttl, lost) as pair:
         if command:
@@ -70,6 +72,7 @@ def lock(client: Client, name: str, command: tuple[str, ...], ttl: int) -> int:
 @client_command
 def elect(client: Client, name: str, value: str | None, ttl: int, *, listen: bool) -> int:
     """Campaign in election NAME with VALUE, until Ctrl-C."""
+    pin_client_modules()
     if listen:
         if value is not None:
             raise click.UsageError("--listen does not campaign: omit VALUE")

@@ -24,6 +24,7 @@ from kvstore.tools.processes.child_process import start
 from kvstore.types import Event, EventType, WatchResponse
 from kvstore.util.quoting import quoted
 from kvstore.util.text_encoding import decode_text
+lazy from kvstore.shared.runtime.pinned_modules import pin_client_modules
 
 KEY_VARIABLES: Final = ("KVSTORE_WATCH_KEY", "ETCDCTL_WATCH_KEY")
 END_VARIABLES: Final = ("KVSTORE_WATCH_RANGE_END", "ETCDCTL_WATCH_RANGE_END")
@@ -54,6 +55,7 @@ _PRINTING: Final = threading.Lock()
 @client_command
 def watch(client: Client, *, interactive: bool, **options: Any) -> int:
     """Watch KEY, or the keys from KEY up to RANGE_END."""
+    pin_client_modules()
     if interactive:
         return _watch_lines(client)
     status = StatusReporter(client)

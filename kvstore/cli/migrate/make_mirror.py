@@ -32,6 +32,7 @@ from kvstore.tools.migration.replicator import (
 )
 from kvstore.types import DeleteRangeRequest, PrefixStateRequest, calls
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.shared.runtime.pinned_modules import pin_client_modules
 
 REPORT_SECONDS: Final = 30.0
 
@@ -73,6 +74,7 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
     may be etcd. Prints the number of changes copied every 30 seconds. The command saves its
     position, so running it again also mirrors the changes that it missed.
     """
+    pin_client_modules()
     if dry_run and options["revision"]:
         raise click.UsageError("--dry-run previews the initial copy, which --rev skips")
     if options["prune"] and options["revision"]:

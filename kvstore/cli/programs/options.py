@@ -8,11 +8,11 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.settings.layers import Layers, layer_prefix
 from kvstore.documents.output import VARIABLE_FORMATS
 from kvstore.documents.variable_names import SEPARATOR, SEPARATORS, with_separator
 from kvstore.tools.programs.default_name import default_name
+lazy from kvstore.client.settings.definitions import DefinedService
 
 
 def feed_options[F: Callable[..., Any]](command: F) -> F:

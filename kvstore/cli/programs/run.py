@@ -35,26 +35,26 @@ from kvstore.client.settings.config_feed import ConfigView
 from kvstore.client.settings.layers import Layers
 from kvstore.client.settings.turns import Turns
 from kvstore.documents.output import FORMATS, VARIABLE_FORMATS
-from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.variable_names import with_separator
 from kvstore.shared.runtime.first_process import started_pid
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.processes.child_process import ChildProcess
-from kvstore.tools.processes.readiness import Readiness
-from kvstore.tools.programs.access_monitor import AccessMonitor
-from kvstore.tools.programs.check_command import PLACEHOLDER
-from kvstore.tools.programs.delivery.default_cache import DefaultCache
-from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import Feed, Rejected, log, open_feed, wait_for_service
 from kvstore.tools.programs.program_record import ProgramRecord
-from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import without_ipv4_brackets
-from kvstore.tools.programs.start_file import StartFile
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor, Values
 from kvstore.types import FILES_FORMAT
+lazy from kvstore.documents.parsing.reader import format_of
+lazy from kvstore.tools.processes.readiness import Readiness
+lazy from kvstore.tools.programs.access_monitor import AccessMonitor
+lazy from kvstore.tools.programs.check_command import PLACEHOLDER
+lazy from kvstore.tools.programs.delivery.default_cache import DefaultCache
+lazy from kvstore.tools.programs.delivery.file_sets import USE_DIR, DocumentFile, KeyFiles
 lazy from kvstore.tools.programs.probes import Probes, serve_probes
+lazy from kvstore.tools.programs.registrar import Registrar
+lazy from kvstore.tools.programs.start_file import StartFile
 
 
 class _SignalType(click.ParamType[int]):

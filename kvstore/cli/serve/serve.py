@@ -21,6 +21,7 @@ from kvstore.member.config.sources import data_directories, load, spellings, var
 from kvstore.member.config.unsupported import UNSUPPORTED
 from kvstore.shared.runtime.file_checks import reread
 from kvstore.shared.runtime.hangup import surviving_hangup
+from kvstore.shared.runtime.pinned_modules import pin_server_modules
 lazy from kvstore.member.dry_run import startup_errors
 
 _log = logging.getLogger("kvstore.serve")
@@ -130,6 +131,7 @@ def _run(
     gc.disable()
     from kvstore.member.daemon import run  # noqa: PLC0415 - must load before the freeze
 
+    pin_server_modules()
     gc.freeze()
     gc.enable()
     with asyncio.Runner(loop_factory=loop_factory()) as runner:

@@ -28,6 +28,7 @@ from kvstore.client import Client, KvError
 from kvstore.shared.http.addresses import is_loopback
 from kvstore.shared.runtime import sd_notify
 from kvstore.shared.runtime.fd_limits import raise_fd_limit, relayed_connections_max
+from kvstore.shared.runtime.pinned_modules import pin_server_modules
 from kvstore.shared.runtime.state_directory import state_directory
 from kvstore.tools.programs.registration import advertised_urls, local_host
 from kvstore.types.service_instance import parse_instance
@@ -143,6 +144,7 @@ def agent(
         allowed_hosts=allow_host,
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
+    pin_server_modules()
     logs.set_up("info", "text", sys.stderr)
     if doubt:
         log.warning("%s", doubt)

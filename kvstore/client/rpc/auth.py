@@ -7,7 +7,7 @@ from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.errors import Code, KvError
 from kvstore.types import calls
-from kvstore.types.teams import admin_permission
+lazy from kvstore.types.teams import admin_permission
 
 
 class AuthMethods(ClientMethods):

@@ -10,11 +10,8 @@ lazy import asyncio
 import kvstore.types as t
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.cache_thread import CacheThread
-from kvstore.client.settings.brief_read import read_briefly
-from kvstore.client.settings.config_cache import CachedView, ConfigCache, delete_if_revoked
 from kvstore.client.settings.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.settings.config_view import ConfigView, ViewReader
-from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.settings.turns import Turns
 from kvstore.client.settings.workers import join_parent, join_program, new_session
 from kvstore.client.transport.base import Failover, Rest
@@ -26,6 +23,9 @@ from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, 
 from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, KvError
 from kvstore.types.reports import KEPT_FILES_MAX
+lazy from kvstore.client.settings.brief_read import read_briefly
+lazy from kvstore.client.settings.config_cache import CachedView, ConfigCache, delete_if_revoked
+lazy from kvstore.client.settings.definitions import DefinedService
 
 log = logging.getLogger("kvstore.client")
 

@@ -19,10 +19,10 @@ from kvstore.client.transport.dials import patience_seconds
 from kvstore.client.transport.order import jittered
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.watch.status import FollowStatus
-from kvstore.client.watch.wait import first_event
-from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
+lazy from kvstore.client.watch.wait import first_event
+lazy from kvstore.client.watch.watcher import ResumingWatch
 
 WAIT_SECONDS: Final = 10
 SLACK_SECONDS: Final = 4

@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Sequence
 
 from kvstore.client.settings.config_feed import ConfigView
-from kvstore.client.settings.definitions import DefinedService
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.documents.keys import completed_prefix, is_folder_marker
 from kvstore.documents.required_layers import describe_missing, has_keys, optional_layers
-from kvstore.types.definitions import optional_advice
+lazy from kvstore.client.settings.definitions import DefinedService
+lazy from kvstore.types.definitions import optional_advice
 
 __all__ = ["Layers", "describe_violations", "is_folder_marker", "layer_prefix"]
 

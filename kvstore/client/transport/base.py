@@ -64,9 +64,9 @@ from kvstore.client.transport.tracing import add_trace
 from kvstore.client.transport.tracker import ClusterTracker, ConnectionSettings
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError, is_unconfirmed_rejection
 from kvstore.resolver import REFRESH_SECONDS, RESOLVER, SlowLookupError
-from kvstore.types import MemberListResponse, calls
 from kvstore.types.base import Record
 from kvstore.types.rows import Rpc
+lazy from kvstore.types import MemberListResponse, calls
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
 TIMEOUT_SECONDS: Final = 10.0

@@ -10,6 +10,10 @@ from typing import NamedTuple
 
 import kvstore.types as t
 
+# Aliases, so that ``NamedTuple`` reads the annotations without loading the messages.
+type _NextRenewal = Callable[[], t.Renewal | None]
+type _OnResult = Callable[[float, t.Renewal, t.RenewalResult], None]
+
 
 class Renewable(NamedTuple):
     """A registration, as the sender of reports sees it.
@@ -20,8 +24,8 @@ class Renewable(NamedTuple):
         on_dropped: Called when the reports stop carrying the registration.
     """
 
-    renewal: Callable[[], t.Renewal | None]
-    on_result: Callable[[float, t.Renewal, t.RenewalResult], None]
+    renewal: _NextRenewal
+    on_result: _OnResult
     on_dropped: Callable[[], None]
 
 

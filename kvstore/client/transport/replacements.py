@@ -20,7 +20,8 @@ lazy import logging
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.json_codec import decode, path_of
 from kvstore.errors import KvError
-from kvstore.types import Member, MemberListResponse, calls
+from kvstore.types import calls
+lazy from kvstore.types import Member, MemberListResponse
 
 CANDIDATES_MAX: Final = 16
 """The number of URLs that one check may verify and add."""

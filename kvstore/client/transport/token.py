@@ -11,12 +11,12 @@ from kvstore.client.transport.json_codec import encode
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.file_advice import why_unreadable
-from kvstore.types import (
+lazy from kvstore.types import (
     NO_LOGIN_HINT,
     AuthenticateRequest,
     encode_password_header,
 )
-from kvstore.util.text_encoding import decode_text
+lazy from kvstore.util.text_encoding import decode_text
 
 REREAD_SECONDS: Final = 60.0
 """How often a token file is read again. It is also read again when its token is rejected."""

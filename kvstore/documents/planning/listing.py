@@ -5,9 +5,9 @@ from typing import NamedTuple, Protocol
 
 from kvstore.documents.hints import NO_HINT, Hint, in_document_order
 from kvstore.documents.layers import Layer
-from kvstore.documents.parsing.leaves import Leaf
-from kvstore.documents.schema_shape import Shape
 from kvstore.types import SYSTEM_PREFIX, KeyVersion, Policy, PrefixStateResponse
+lazy from kvstore.documents.parsing.leaves import Leaf
+lazy from kvstore.documents.schema_shape import Shape
 
 
 class StoredValue(Protocol):

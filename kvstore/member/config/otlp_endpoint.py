@@ -4,7 +4,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from kvstore.errors import ConfigError
-from kvstore.shared.tracing.settings import TRACES_PATH, url_problem
+lazy from kvstore.shared.tracing.settings import TRACES_PATH, url_problem
 
 ADDRESS_DEFAULT: Final = "localhost:4318"
 MILLION: Final = 1_000_000

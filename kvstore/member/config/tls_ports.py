@@ -9,8 +9,8 @@ from kvstore.member.config.server import ServerConfig
 from kvstore.shared.http.addresses import host_and_port, is_https, socket_path
 from kvstore.shared.http.tls.client_certificates import ClientCertificates
 from kvstore.shared.http.tls.node_tls import Port
-from kvstore.shared.http.tls.self_signed import self_signed
 from kvstore.shared.http.tls.settings import TlsSettings
+lazy from kvstore.shared.http.tls.self_signed import self_signed
 
 
 class Ports(NamedTuple):

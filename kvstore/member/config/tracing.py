@@ -8,7 +8,7 @@ import msgspec
 from kvstore.member.config.otlp_endpoint import ADDRESS_DEFAULT, MILLION, collector_url
 from kvstore.member.config.server import ServerConfig, default_text
 from kvstore.shared.tracing.sampling import sampler
-from kvstore.shared.tracing.settings import SAMPLER_DEFAULT, TracingSettings, read_environment
+lazy from kvstore.shared.tracing.settings import SAMPLER_DEFAULT, TracingSettings, read_environment
 
 _log = logging.getLogger("kvstore.serve")
 

@@ -30,8 +30,6 @@ lazy from kvstore.member.console.consumer_keys import KEY_RULES
 lazy from kvstore.member.console.folder_rules import RULES
 lazy from kvstore.member.console.route_form import ROUTE_RULES
 
-FILE_BYTES_MAX: Final = 32 * 1024 * 1024
-"""Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
 PENDING_MAX: Final = 4
 """Maximum number of conversions that are running or queued."""
 

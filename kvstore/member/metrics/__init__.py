@@ -110,5 +110,5 @@ def of_node(node: Node) -> Metrics:
     )
     census = rollouts.Census(lambda: node.view.machine.store)
     metrics.add(rollouts.METRICS, lambda: census)
-    metrics.add(process.METRICS, process.sampler())
+    metrics.add(process.METRICS, process.collect_samples)
     return metrics

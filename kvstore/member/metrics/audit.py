@@ -3,7 +3,7 @@
 from typing import Final
 
 from kvstore.member.metrics.definition import Metric, counter
-from kvstore.member.rpc.audit import AuditLog
+lazy from kvstore.member.rpc.audit import AuditLog
 
 METRICS: Final[tuple[Metric[AuditLog | None], ...]] = (
     counter(

@@ -4,7 +4,12 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
+lazy from prometheus_client import (
+    CollectorRegistry,
+    GCCollector,
+    PlatformCollector,
+    ProcessCollector,
+)
 
 from kvstore.member.metrics.definition import Kind, Metric, Samples, counter, gauge
 from kvstore.shared.runtime.queued_stderr import dropped_lines
@@ -14,22 +19,19 @@ type ProcessSamples = defaultdict[str, list[tuple[str, float]]]
 """Samples by metric name. Empty on platforms that do not report them."""
 
 
-def sampler() -> Callable[[], ProcessSamples]:
-    """Return a function that collects the current process samples."""
+def collect_samples() -> ProcessSamples:
+    """Collect the current process samples."""
+    # A collector that is created without a free file descriptor stays empty, so none is kept.
     registry = CollectorRegistry(auto_describe=False)
     ProcessCollector(registry=registry)
     PlatformCollector(registry=registry)
     GCCollector(registry=registry)
-
-    def collect_samples() -> ProcessSamples:
-        samples: ProcessSamples = defaultdict(list)
-        for family in registry.collect():
-            for sample in family.samples:
-                text = labels(**sample.labels) if sample.labels else ""
-                samples[sample.name].append((text, sample.value))
-        return samples
-
-    return collect_samples
+    samples: ProcessSamples = defaultdict(list)
+    for family in registry.collect():
+        for sample in family.samples:
+            text = labels(**sample.labels) if sample.labels else ""
+            samples[sample.name].append((text, sample.value))
+    return samples
 
 
 def _of(name: str) -> Callable[[ProcessSamples], Samples]:

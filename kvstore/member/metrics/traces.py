@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from kvstore.member.metrics.definition import Metric, counter
-from kvstore.shared.tracing.export import Exporter
+lazy from kvstore.shared.tracing.export import Exporter
 
 METRICS: Final[tuple[Metric[Exporter[Any] | None], ...]] = (
     counter(

@@ -14,7 +14,6 @@ from kvstore.documents.type_markers import is_restored_as_hint
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.recent_changes import RecentChanges
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, readable_below
 from kvstore.store.mvcc.history import changes_at, version_at, versions_of, written_at
@@ -32,6 +31,7 @@ from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint, had_markers, reverting_hint, type_and_hint
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.member.rpc.recent_changes import RecentChanges
 
 VERSIONS_MAX: Final = 1000
 """Maximum versions per response, whatever the requested limit."""

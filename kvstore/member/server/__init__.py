@@ -1,7 +1,7 @@
 """Client-facing listeners and connections: sockets, tasks, timers and limits.
 
 ``server.py`` listens. Each connection is served by ``dispatcher.py``, by aiohttp
-(``aiohttp_protocol.py`` and ``aiohttp_app.py``) or by ``grpc/``.
+(``aiohttp_*.py``, loaded on first use) or by ``grpc/``.
 
 **Overload.** Thousands of clients could keep the event loop from its peers and ticks, and cause an
 election. Client input therefore gets a few milliseconds per loop iteration

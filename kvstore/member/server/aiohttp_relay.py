@@ -13,12 +13,13 @@ from kvstore.member.server.inflight_request import InflightRequest
 from kvstore.shared.http.bodies import CHUNKED, LAST_CHUNK, chunk
 from kvstore.shared.http.head_parser import HEAD_END
 from kvstore.shared.http.interfaces import Exchange
+lazy from kvstore.member.server.aiohttp_protocol import AiohttpConnection
 
 
 class RelayedRequest(InflightRequest[None]):
-    """A request that aiohttp serves."""
+    """A request that aiohttp serves. Until aiohttp has loaded, its transport holds the input."""
 
-    __slots__ = ("_is_paused", "_server", "_size_bytes", "_transport")
+    __slots__ = ("_error", "_is_paused", "_server", "_size_bytes", "_transport")
 
     def open(self) -> None:
         """Connect to aiohttp, and send it the head."""
@@ -28,20 +29,40 @@ class RelayedRequest(InflightRequest[None]):
         exchange.is_stream = plan.is_stream
         self._is_paused = False
         self._size_bytes = 0
-        self._transport = _RelayTransport(exchange)
+        self._server: AiohttpConnection | None = None
+        self._error: KvError | None = None
+        self._transport = _RelayTransport(exchange, self._encode_head())
         # The handler's task must not inherit the context of the connection's last request.
-        self._shared.new_context().run(self._connect)
-        self._transport.feed(self._encode_head())
-        self.on_client_slow(is_slow=exchange.is_slow)
+        context, aiohttp = self._shared.new_context(), self._shared.aiohttp
+        if aiohttp.server is None:
+            self._transport.pause_reading()
+            context.run(aiohttp.load).add_done_callback(self._on_loaded, context=context.copy())
+        else:
+            context.run(self._connect)
         error = self._body_error(plan.length)
         if error is not None:
             self.fail(error)
         elif plan.length:
             exchange.send_continue()
 
+    def _on_loaded(self, _: object) -> None:
+        self._transport.resume_reading()
+        self._connect()
+
     def _connect(self) -> None:
-        self._transport.server = self._server = self._shared.aiohttp.connect(self._on_response)
-        self._server.connection_made(self._transport)
+        exchange, server = self._exchange, self._shared.aiohttp.server
+        if exchange is None or self._transport.is_closing():
+            return
+        if server is None:
+            self._transport.disconnect()
+            exchange.discard_body()
+            super().fail(self._shared.counters.internal_error())
+            return
+        self._server = server.connect(self._on_response)
+        self._transport.attach(self._server)
+        self.on_client_slow(is_slow=exchange.is_slow)
+        if self._error is not None:
+            self._server.fail_body(self._error)
 
     def _on_response(self, response: HttpResponse) -> None:
         if not self._transport.is_closing():
@@ -78,7 +99,10 @@ class RelayedRequest(InflightRequest[None]):
         """Let the handler report an error in the body."""
         if self._exchange is not None:
             self._exchange.discard_body()
-        self._server.fail_body(error)
+        if self._server is None:
+            self._error = error
+        else:
+            self._server.fail_body(error)
 
     def on_client_lost(self) -> None:
         """Disconnect aiohttp, which cancels the handler."""
@@ -88,7 +112,7 @@ class RelayedRequest(InflightRequest[None]):
     def on_client_slow(self, *, is_slow: bool) -> None:
         """Pause or resume the response."""
         super().on_client_slow(is_slow=is_slow)
-        if self._transport.is_closing():
+        if self._server is None or self._transport.is_closing():
             return
         if is_slow != self._is_paused:
             self._is_paused = is_slow
@@ -101,19 +125,31 @@ class RelayedRequest(InflightRequest[None]):
 class _RelayTransport(asyncio.Transport):
     """The transport that aiohttp sees in place of the socket, until it has responded."""
 
-    server: asyncio.Protocol
-
-    def __init__(self, exchange: Exchange) -> None:
+    def __init__(self, exchange: Exchange, head: bytes) -> None:
         super().__init__()
         assert exchange.transport is not None, "a closed exchange starts no request"
         self._exchange = exchange
         self._client = exchange.transport
         self._is_over = False
+        self._server: asyncio.Protocol | None = None
+        self._held = [head]
+        """The input before ``attach``."""
         self.is_tunnel = False
 
+    def attach(self, server: asyncio.Protocol) -> None:
+        self._server = server
+        server.connection_made(self)
+        held, self._held = self._held, []
+        for data in held:
+            self.feed(data)
+
     def feed(self, data: bytes) -> None:
-        if data and not self._is_over:
-            self.server.data_received(data)
+        if not data or self._is_over:
+            return
+        if self._server is None:
+            self._held.append(data)
+        else:
+            self._server.data_received(data)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         # The socket's options are already set.
@@ -157,4 +193,5 @@ class _RelayTransport(asyncio.Transport):
     def disconnect(self) -> None:
         if not self._is_over:
             self._is_over = True
-            asyncio.get_running_loop().call_soon(self.server.connection_lost, None)
+            if self._server is not None:
+                asyncio.get_running_loop().call_soon(self._server.connection_lost, None)

@@ -16,7 +16,7 @@ from kvstore.member.api.rest.router import ROOT
 from kvstore.member.console.csrf import PROXY_HINT
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.member.server.cors import AccessRules
-from kvstore.member.server.websocket import token_cookie, wants_websocket, websocket_caller
+from kvstore.member.server.websocket_headers import token_cookie, wants_websocket, websocket_caller
 from kvstore.shared.http.origins import is_read
 from kvstore.shared.http.peer import Peer
 from kvstore.types.calls import PREFIXES

@@ -1,8 +1,8 @@
 """Caller identification for HTTP requests, by token or console session."""
 
 import msgspec
-from aiohttp import web
 from multidict import MultiMapping
+lazy from aiohttp import web
 
 from kvstore.errors import Code
 from kvstore.member.api.caller_headers import caller_of

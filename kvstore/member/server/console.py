@@ -16,6 +16,7 @@ from kvstore.member.console.command_login import CommandLogin
 from kvstore.member.console.consequences import CHECK_SECONDS_MAX, describe
 from kvstore.member.console.convert import Converter
 from kvstore.member.console.csrf import CsrfPolicy
+from kvstore.member.console.paths import CHANGE_PATH, CONVERT_PATH, UI
 from kvstore.member.console.queries import JSON_HEAD, Queries
 from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSettings
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
@@ -29,9 +30,6 @@ from kvstore.member.server.authentication import RequestCallers
 from kvstore.shared.http.peer import peer_of
 from kvstore.shared.issuers.command_login import PATH as LOGIN_PATH
 
-UI: Final = "/ui"
-CONVERT_PATH: Final = UI + "/convert/"
-CHANGE_PATH: Final = UI + "/change"
 QUERY_SECONDS_MAX: Final = 120.0
 """A change or a listing makes no call after this long, including its time in the queue."""
 _DISABLED: Final = "the web console is disabled on this node (--enable-ui=false)"

@@ -19,7 +19,7 @@ from kvstore.member.api.limits import ApiLimits
 from kvstore.member.api.response import V3_HEAD, HttpResponse
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.member.server.aiohttp_protocol import AiohttpServer
+from kvstore.member.server.aiohttp_loader import AiohttpLoader
 from kvstore.member.server.authentication import RequestCallers
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.counters import Counters
@@ -114,7 +114,7 @@ class Shared:
         self.now = asyncio.get_running_loop().time
         self.new_context = copy_context().copy
         """Creates a request's context. The current one may be another request's."""
-        self.aiohttp = AiohttpServer()
+        self.aiohttp = AiohttpLoader()
         self._date = b""
         self.date_expires_at = 0.0
         self.v3_head = b""

@@ -9,12 +9,12 @@ import msgspec
 from kvstore.member.api.await_reply import await_response
 from kvstore.member.api.eager import EagerRun
 from kvstore.member.api.health import CHECK_PATHS, checks, health, version
-from kvstore.member.api.openapi import document
 from kvstore.member.api.response import CORS, JSON_HEAD, NO_CACHE, HttpResponse
 from kvstore.member.rpc.service import Service
 from kvstore.member.server.counters import Counters
 from kvstore.member.server.inflight_request import InflightRequest
 from kvstore.shared.http.connection_limit import ConnectionLimit
+lazy from kvstore.member.api.openapi import document
 
 METRICS_HEAD: Final = (
     b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n" + NO_CACHE + CORS

@@ -16,9 +16,8 @@ from kvstore.member.api.response import CORS, HttpResponse, HttpStatusError, err
 from kvstore.member.api.rest.errors import CORS as REST_CORS
 from kvstore.member.api.rest.router import ROOT as REST_ROOT
 from kvstore.member.api.rest.router import RestRouter
-from kvstore.member.console.convert import FILE_BYTES_MAX
+from kvstore.member.console.paths import CHANGE_PATH, CONVERT_PATH, FILE_BYTES_MAX, UI
 from kvstore.member.server.aiohttp_relay import RelayedRequest
-from kvstore.member.server.console import CHANGE_PATH, CONVERT_PATH, UI
 from kvstore.member.server.errors import ClosingError
 from kvstore.member.server.inflight_request import InflightRequest, Plan, Sender, Shared, Start
 from kvstore.member.server.json_requests import BlockingRequest, JsonRequest
@@ -29,7 +28,7 @@ from kvstore.member.server.operational import (
     OperationalRoute,
 )
 from kvstore.member.server.rest_requests import route_rest
-from kvstore.member.server.websocket import wants_websocket
+from kvstore.member.server.websocket_headers import wants_websocket
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.head_parser import Request
 from kvstore.types.calls import CALLS, PREFIXES

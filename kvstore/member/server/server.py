@@ -22,7 +22,6 @@ from kvstore.member.api.rest.router import RestRouter
 from kvstore.member.console.session import ConsoleSettings
 from kvstore.member.node.maintenance.member_health import ClientStats
 from kvstore.member.rpc.service import Service
-from kvstore.member.server.aiohttp_app import Application
 from kvstore.member.server.client_metrics import Clients, clients
 from kvstore.member.server.connection_limit import ClientConnectionLimit, MonitoringConnectionLimit
 from kvstore.member.server.cors import AccessRules
@@ -48,6 +47,7 @@ from kvstore.shared.http.timeouts import Limits
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.types.calls import RANGE
 from kvstore.util.time_slicing import Budget
+lazy from kvstore.member.server.aiohttp_app import Application
 
 log = logging.getLogger("kvstore.api")
 
@@ -112,7 +112,7 @@ class ClientServer:
             Streams(service, stream_limits, new_budget).by_path(), counters.json_calls
         )
         self._shared = shared = Shared(service, limits, counters, access, slow_requests, streams)
-        self._application = Application(shared, calls, console)
+        shared.aiohttp.new_application = lambda: Application(shared, calls, console).web
         self._rest = RestRouter(
             service, shared.running.poll, idle_timeout, new_budget, limits.watch_bytes_max
         )
@@ -180,7 +180,6 @@ class ClientServer:
         """
         self._has_tls_clients = any(map(is_https, (*urls, *http_urls)))
         if urls or http_urls:
-            await self._shared.aiohttp.start(self._application.web)
             http = self._dispatcher(self._routes.clients, checks_access=True)
             intake = self._intake
             if http_urls:

@@ -12,9 +12,7 @@ import struct
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Literal
 
-import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
-from multidict import MultiMapping
 
 from kvstore.errors import Code, KvError
 from kvstore.member.api.error_map import error_body, stream_error_line
@@ -27,6 +25,7 @@ from kvstore.member.rpc.request_size import message_exceeds
 from kvstore.member.server.counters import timed
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.member.server.slow_requests import SlowRequests
+from kvstore.member.server.websocket_headers import websocket_caller
 from kvstore.util.cycles import drop_frames
 from kvstore.waiting import wait_done
 
@@ -36,26 +35,6 @@ _WAITING_MAX: Final = 16
 """Maximum queued client messages before backpressure applies."""
 
 _DATA: Final = (WSMsgType.TEXT, WSMsgType.BINARY)
-
-
-def wants_websocket(headers: MultiMapping[str]) -> bool:
-    """Return whether a request is a WebSocket upgrade."""
-    return headers.get("Upgrade", "").lower() == "websocket"
-
-
-def token_cookie(headers: MultiMapping[str]) -> str | None:
-    """Return the value of the last ``token`` cookie, if there is one."""
-    pairs = [part.partition("=") for part in headers.get("Cookie", "").split(";")]
-    return {name.strip(): value.strip().strip('"') for name, _, value in pairs}.get("token")
-
-
-def websocket_caller(headers: MultiMapping[str], caller: CallContext) -> CallContext:
-    """Return the caller, preferring a token from the cookie or the subprotocol header."""
-    token = token_cookie(headers)
-    if token is None:
-        _, separator, text = headers.get("Sec-WebSocket-Protocol", "").partition("Bearer,")
-        token = text.strip(" ") if separator else None
-    return caller if token is None else msgspec.structs.replace(caller, token=token)
 
 
 class _Socket(web.WebSocketResponse[Literal[False]]):

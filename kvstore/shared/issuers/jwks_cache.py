@@ -10,14 +10,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
 
-from kvstore.shared.issuers.issuer import Issuer
-from kvstore.shared.issuers.jwks import KeySet, UnusableKeySetError, read_key_set
-from kvstore.shared.issuers.key_source import (
+from kvstore.waiting import wait_done
+lazy from kvstore.shared.issuers.issuer import Issuer
+lazy from kvstore.shared.issuers.jwks import KeySet, UnusableKeySetError, read_key_set
+lazy from kvstore.shared.issuers.key_source import (
     context_trusting,
     discovered_keys_url,
     is_discovery_url,
 )
-from kvstore.waiting import wait_done
 
 COOLDOWN_SECONDS: Final = 10.0
 """The minimum interval between fetches from one issuer."""

@@ -4,7 +4,6 @@ import contextlib
 import errno
 import math
 import os
-import shutil
 import signal
 import subprocess
 import time
@@ -12,19 +11,24 @@ import weakref
 from collections.abc import Callable, Mapping, Sequence
 from queue import Empty, SimpleQueue
 from typing import Any, Final, Self
+lazy import shutil
 
 from kvstore.file_advice import this_user
 from kvstore.shared.runtime.portable import is_posix, kill_group
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import signals
-from kvstore.tools.processes.credentials import Credentials, credentials_of, worker_credentials_of
 from kvstore.tools.processes.process_tree import (
     KILL_SECONDS,
     ProcessId,
     ProcessTree,
     adopting_orphans,
     signal_all,
+)
+lazy from kvstore.tools.processes.credentials import (
+    Credentials,
+    credentials_of,
+    worker_credentials_of,
 )
 
 STOP_SECONDS: Final = 30.0

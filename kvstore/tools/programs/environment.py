@@ -1,10 +1,10 @@
 """The conversion of keys to environment variables."""
 
-import json
 import os
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
+lazy import json
 
 from msgspec.structs import replace
 
@@ -13,7 +13,6 @@ from kvstore.client.settings.config_feed import ConfigView
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.layers import INHERITED_KINDS, Layer, typed_value, with_inherited_hints
-from kvstore.documents.merging import Merge, Setting, values_by_path
 from kvstore.documents.output import variable_values
 from kvstore.documents.values import (
     DEPTH_MAX,
@@ -31,8 +30,9 @@ from kvstore.documents.variable_names import (
     with_separator,
 )
 from kvstore.tools.programs.feed import Rejected, merged_keys
-from kvstore.tools.programs.references import expanded
 from kvstore.util.quoting import command
+lazy from kvstore.documents.merging import Merge, Setting, values_by_path
+lazy from kvstore.tools.programs.references import expanded
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
 """Linux limits ``NAME=value`` and its terminator to 128 KiB (MAX_ARG_STRLEN, execve(2))."""

@@ -9,7 +9,6 @@ from typing import Final
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
 from kvstore.client.settings.config_feed import BaseConfigFeed, ConfigView
-from kvstore.client.settings.definitions import DefinedService, resolve_service
 from kvstore.client.settings.layers import describe_violations, is_folder_marker
 from kvstore.client.settings.turns import Turns
 from kvstore.tools.common.following import client_log_on_stderr
@@ -18,6 +17,7 @@ from kvstore.tools.errors import ArgumentError, ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.types import REPORT_TTL_SECONDS
 from kvstore.util.quoting import escape_bytes
+lazy from kvstore.client.settings.definitions import DefinedService, resolve_service
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""

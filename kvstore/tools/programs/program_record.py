@@ -16,9 +16,9 @@ import msgspec
 from kvstore.atomic_file import replace_file
 from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.shared.runtime.state_directory import state_directory
-from kvstore.tools.processes.orphan import stop_orphan
 from kvstore.tools.processes.process_tree import ProcessId, process_scope, running_processes
 from kvstore.tools.programs.feed import log
+lazy from kvstore.tools.processes.orphan import stop_orphan
 
 
 class _Record(msgspec.Struct, frozen=True):

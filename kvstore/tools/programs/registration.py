@@ -9,14 +9,14 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from kvstore.client import is_transient
-from kvstore.client.discovery.drain import DNS_CACHES
 from kvstore.client.lowlevel import Failover, MemberListCall, run
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.resolver import RESOLVER
 from kvstore.shared.http.addresses import is_loopback
 from kvstore.tools.common.retry import print_status
 from kvstore.types import MemberListRequest, calls
-from kvstore.types.service_instance import is_wildcard
+lazy from kvstore.client.discovery.drain import DNS_CACHES
+lazy from kvstore.types.service_instance import is_wildcard
 
 DRAIN_SECONDS: Final = 8.0
 """The default drain timeout: longer than DNS records are cached, shorter than Docker waits."""

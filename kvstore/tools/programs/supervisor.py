@@ -11,12 +11,7 @@ from kvstore.client.settings.config_feed import ConfigView
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
-from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.processes.signals import QUIT
-from kvstore.tools.programs.access_monitor import AccessMonitor
-from kvstore.tools.programs.check_command import CheckCommand, RunningCheck
-from kvstore.tools.programs.delivery.checking import checked_path
-from kvstore.tools.programs.delivery.folder import Files, Folder
 from kvstore.tools.programs.feed import DiskFull, Feed, Rejected, describe, log
 from kvstore.tools.programs.machine.effects import (
     Accept,
@@ -37,8 +32,13 @@ from kvstore.tools.programs.machine.effects import (
 from kvstore.tools.programs.machine.state import Phase, Settings, State, Version
 from kvstore.tools.programs.machine.steps import Machine
 from kvstore.tools.programs.program_record import ProgramRecord
-from kvstore.tools.programs.registrar import Registrar
-from kvstore.tools.programs.start_file import StartFile, digest_of_view
+lazy from kvstore.tools.processes.readiness import Readiness
+lazy from kvstore.tools.programs.access_monitor import AccessMonitor
+lazy from kvstore.tools.programs.check_command import CheckCommand, RunningCheck
+lazy from kvstore.tools.programs.delivery.checking import checked_path
+lazy from kvstore.tools.programs.delivery.folder import Files, Folder
+lazy from kvstore.tools.programs.registrar import Registrar
+lazy from kvstore.tools.programs.start_file import StartFile, digest_of_view
 
 if TYPE_CHECKING:
     from kvstore.tools.programs.probes import Probes

@@ -12,7 +12,7 @@ from playwright.sync_api import FilePayload, Locator, Page, expect
 from kvstore.changes.folders.tree import files_of, is_key_file, read_tree
 from kvstore.client import Store, op
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
-from kvstore.member.console.convert import FILE_BYTES_MAX
+from kvstore.member.console.paths import FILE_BYTES_MAX
 from kvstore.tools.gitops.baseline import new_stamp
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.bulk import LONG_MS, choose_file, confirm_action, export_as, values

@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from kvstore.member.console.convert import FILE_BYTES_MAX
+from kvstore.member.console.paths import FILE_BYTES_MAX
 from tests.e2e.browser import Browser
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users

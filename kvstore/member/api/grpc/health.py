@@ -52,7 +52,9 @@ _CHECK: Final = "/grpc.health.v1.Health/Check"
 _WATCH: Final = "/grpc.health.v1.Health/Watch"
 CALLS: Final = (
     GrpcMethod("check", lambda: (HealthCheckRequest, HealthCheckResponse), Shape.UNARY, _CHECK),
-    GrpcMethod("watch", lambda: (HealthCheckRequest, HealthCheckResponse), Shape.SERVER_STREAM, _WATCH),
+    GrpcMethod(
+        "watch", lambda: (HealthCheckRequest, HealthCheckResponse), Shape.SERVER_STREAM, _WATCH
+    ),
 )
 
 

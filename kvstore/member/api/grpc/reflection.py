@@ -11,13 +11,13 @@ import msgspec
 
 from kvstore.errors import Code
 from kvstore.member.api.grpc.decode import decode
-from kvstore.member.api.grpc.descriptors import Descriptors, FileDescriptorProto
 from kvstore.member.api.grpc.encode import encode
 from kvstore.member.api.grpc.interfaces import Call, MessageStream
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import Int64, Record
 from kvstore.types.base import numbered
 from kvstore.types.rows import GrpcMethod, Shape
+lazy from kvstore.member.api.grpc.descriptors import Descriptors, FileDescriptorProto
 
 VERSIONS: Final = ("v1", "v1alpha")
 """Both versions use the same messages and field numbers."""

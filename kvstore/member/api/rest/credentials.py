@@ -6,7 +6,6 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.changes.grants import prefix_permissions
 from kvstore.errors import ErrorKind
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import NO_CACHE, HttpResponse
@@ -19,6 +18,7 @@ from kvstore.member.api.rest.route import Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import format_time, json_response
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import calls
+lazy from kvstore.changes.grants import prefix_permissions
 
 _LIST_ISSUERS, _GET_ISSUER = calls.ISSUER_LIST.rest
 

@@ -5,7 +5,6 @@ from typing import Annotated, Any, ClassVar
 import msgspec
 
 from kvstore import types as t
-from kvstore.changes.definitions import DefinitionOptions, store_definition
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.bodies import Body, decode_body
 from kvstore.member.api.rest.preconditions import reject_conditions
@@ -16,6 +15,7 @@ from kvstore.member.api.rest.serialize import json_response
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import calls
 from kvstore.types.rows import Rest, Rpc
+lazy from kvstore.changes.definitions import DefinitionOptions, store_definition
 
 
 class _DefineQuery(Query, frozen=True):

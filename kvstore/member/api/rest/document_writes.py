@@ -9,7 +9,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.parsing.flattened import first_value, is_flattened, may_assign
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, NamedKey, named_keys, text_field
@@ -28,8 +27,9 @@ from kvstore.member.api.rest.route import (
 )
 from kvstore.member.api.rest.serialize import joined, json_as_of, opening
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.types import calls
+lazy from kvstore.documents.parsing.flattened import first_value, is_flattened, may_assign
+lazy from kvstore.member.rpc.document_errors import InvalidBodyError
 
 _PUT, _PATCH = calls.CONFIG_APPLY.rest
 _ALIASES: Final = {"yml": "yaml"}

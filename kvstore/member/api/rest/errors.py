@@ -6,18 +6,18 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import UNSET
 
-from kvstore.changes.errors import ChangeConflictError
 from kvstore.errors import GENERAL_KINDS, Code, ErrorKind, KvError, UnknownOutcomeError, plain_kind
 from kvstore.member.api.error_map import cause_head, error_status, reason
 from kvstore.member.api.error_map import error_fields as common_fields
 from kvstore.member.api.response import NO_CACHE, HttpResponse, HttpStatusError
 from kvstore.member.api.rest.bodies import RejectedBodyError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
-from kvstore.member.rpc.document_errors import InvalidBodyError
 from kvstore.member.rpc.request_size import SIZE_FLAG, is_too_large
 from kvstore.schemas.checker import ViolationError
 from kvstore.types import Violation
 from kvstore.util.space_advice import KEPT_HISTORY
+lazy from kvstore.changes.errors import ChangeConflictError
+lazy from kvstore.member.rpc.document_errors import InvalidBodyError
 
 CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"

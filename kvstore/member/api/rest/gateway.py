@@ -8,13 +8,11 @@ the event loop for too long.
 import asyncio
 from collections.abc import Coroutine
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple
 
 import msgspec
 from msgspec import UNSET
 
-from kvstore.client.models import item_of
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
@@ -29,12 +27,14 @@ from kvstore.member.api.rest.watch import RestWatches
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.shared.http.tls.server import wall_clock
+from kvstore.shared.runtime.slow_imports import import_on_thread
 from kvstore.store.auth.authorize import read_coverage
 from kvstore.types import SKIPPED_FORBIDDEN, ChildrenRequest, RangeRequest, RangeResponse
 from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import CONSUMERS, GATEWAYS, GATEWAYS_TEXT, ISSUERS, ROUTES, SERVICES
 from kvstore.types.rows import Rest
 lazy from kvstore.client.discovery.gateway_status import Gateway
+lazy from kvstore.client.models import item_of
 lazy from kvstore.routes import dry_run
 
 if TYPE_CHECKING:
@@ -194,8 +194,7 @@ class RestGateway(Handlers):
         self._waiting += 1
         try:
             async with self._lock:
-                # Nodes rarely need this module. Importing it on the loop would block requests.
-                await asyncio.to_thread(import_module, "kvstore.routes.dry_run")
+                await import_on_thread("kvstore.routes.dry_run")
                 body = await response
         except ConfigError as error:
             raise bad_request(str(error)) from error

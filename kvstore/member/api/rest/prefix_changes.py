@@ -7,8 +7,6 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.client.prefix_history import rollout_settings
-from kvstore.documents.planning.described import document_changes
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.document_writes import KeyDifference, encoded_change
 from kvstore.member.api.rest.fields import Maybe, NamedKey, named_keys
@@ -21,6 +19,8 @@ from kvstore.member.api.rest.serialize import joined, json_as_of, json_response,
 from kvstore.member.rpc.context import CallContext
 from kvstore.types.prefixes import check_all_keys
 from kvstore.types.rows import Rest
+lazy from kvstore.client.prefix_history import rollout_settings
+lazy from kvstore.documents.planning.described import document_changes
 
 
 def _modes(options: str, summary: str) -> tuple[Mode, ...]:

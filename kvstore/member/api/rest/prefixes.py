@@ -6,7 +6,6 @@ from typing import Annotated, Final
 
 import msgspec
 
-from kvstore.client.neighbors import check_neighbors
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, PendingCall
@@ -34,6 +33,7 @@ from kvstore.types import (
     TxnResponse,
 )
 from kvstore.types.prefixes import check_all_keys
+lazy from kvstore.client.neighbors import check_neighbors
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + READ_HEAD

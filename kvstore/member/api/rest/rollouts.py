@@ -8,8 +8,6 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.changes.checks.empty_layers import marked_layers
-from kvstore.changes.checks.pipeline import absent_kinds
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse, Reply
@@ -45,6 +43,8 @@ from kvstore.member.api.rest.unchanged import unchanged
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types import calls
+lazy from kvstore.changes.checks.empty_layers import marked_layers
+lazy from kvstore.changes.checks.pipeline import absent_kinds
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
 

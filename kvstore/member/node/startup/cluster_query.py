@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
-import aiohttp
+lazy import aiohttp
 
 from kvstore.errors import ConfigError
 from kvstore.member.node.startup.join import (
@@ -14,8 +14,9 @@ from kvstore.member.node.startup.join import (
     decode_view,
 )
 from kvstore.shared.http.addresses import is_https, socket_path
-from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.shared.http.tls.node_tls import Port
+from kvstore.shared.runtime.slow_imports import import_on_thread
+lazy from kvstore.shared.http.aiohttp_connector import tcp_connector
 
 log = logging.getLogger("kvstore.server")
 
@@ -34,6 +35,7 @@ def over_http(tls: Port) -> MemberQuery:
 
 
 async def _view_at(url: str, tls: Port, tls_errors: dict[str, str]) -> ClusterView | None:
+    await import_on_thread("kvstore.shared.http.aiohttp_connector")
     path = socket_path(url)
     address = url
     if path is not None:

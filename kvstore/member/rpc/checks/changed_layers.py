@@ -23,7 +23,6 @@ from typing import Final, NamedTuple
 from kvstore import types as t
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.documents.type_markers import subject_of
-from kvstore.member.rpc.checks.same_type import may_be_container
 from kvstore.member.rpc.document_reads.snapshot import ActiveRollout, Changes, Snapshot, Values
 from kvstore.member.rpc.prefix_reads import policies_of, range_of
 from kvstore.member.rpc.records.rollouts import ranges_of
@@ -33,6 +32,7 @@ from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.member.rpc.checks.same_type import may_be_container
 
 OMITTED: Final = t.SYSTEM_PREFIX + b"omitted/"
 """An empty layer in place of the omitted ones, because a single layer is not merged."""

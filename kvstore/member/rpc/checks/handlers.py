@@ -12,7 +12,6 @@ from kvstore.changes.checks.table import REJECTING_KINDS
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 from kvstore.member.rpc.checks.deleted_secrets import find_deleted_secrets
-from kvstore.member.rpc.checks.dependencies import Dependencies
 from kvstore.member.rpc.checks.gate import Gate
 from kvstore.member.rpc.checks.layer_writes import LayerWrites
 from kvstore.member.rpc.checks.nested_keys import find_nested
@@ -22,7 +21,6 @@ from kvstore.member.rpc.checks.reader_check import ReaderChecks
 from kvstore.member.rpc.checks.respelled_secrets import find_respelled
 from kvstore.member.rpc.checks.secret_files import find_secret_files
 from kvstore.member.rpc.checks.secret_holders import find_holders
-from kvstore.member.rpc.checks.spanning_rules import SpanningCheck
 from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
 from kvstore.member.rpc.checks.writes import MemberCheck, Writes
 from kvstore.member.rpc.context import CallContext, Reply
@@ -35,6 +33,8 @@ from kvstore.member.rpc.visibility import Visibility
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import Checker
 from kvstore.store.auth.authorize import Identity, read_coverage, write_coverage
+lazy from kvstore.member.rpc.checks.dependencies import Dependencies
+lazy from kvstore.member.rpc.checks.spanning_rules import SpanningCheck
 
 BUILD_SECONDS: Final = 4.0
 """How long a check builds documents. Clients wait for ten seconds by default."""

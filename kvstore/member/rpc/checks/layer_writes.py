@@ -2,16 +2,16 @@
 
 from collections.abc import Collection
 
-from kvstore.changes.layout import TOP_FOLDERS, layouts_of
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.nested_keys import is_nested, parents_of
-from kvstore.member.rpc.checks.same_type import is_plain_update, may_lose_type
 from kvstore.member.rpc.checks.writes import GateReads
 from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.layout import has_keys_under
 from kvstore.store.mvcc.footprint import Detail
+lazy from kvstore.changes.layout import TOP_FOLDERS, layouts_of
+lazy from kvstore.member.rpc.checks.same_type import is_plain_update, may_lose_type
 
 
 class LayerWrites:

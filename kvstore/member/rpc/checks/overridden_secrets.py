@@ -3,15 +3,15 @@
 import asyncio
 
 from kvstore import types as t
-from kvstore.changes.unmasked import describe_unmasked, unmasked_findings
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.changed_layers import Layers
-from kvstore.member.rpc.checks.overrides import OverrideCheck, Unmasked
-from kvstore.member.rpc.checks.verdicts import format_of
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.prefix_reads import policies_of
+lazy from kvstore.changes.unmasked import describe_unmasked, unmasked_findings
+lazy from kvstore.member.rpc.checks.overrides import OverrideCheck, Unmasked
+lazy from kvstore.member.rpc.checks.verdicts import format_of
 
 
 async def find_overridden_secrets(

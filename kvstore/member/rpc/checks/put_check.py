@@ -15,7 +15,6 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.lookalikes import apparent_type, lookalike_warnings
 from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.same_type import keeps_type
 from kvstore.member.rpc.checks.stored_files import Records, StoredFiles
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
@@ -24,6 +23,7 @@ from kvstore.store.mvcc.value_types import current_type
 from kvstore.util.prefixes import common_folder
 lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
 lazy from kvstore.documents.readability import breakages
+lazy from kvstore.member.rpc.checks.same_type import keeps_type
 lazy from kvstore.schemas.document import document_shape
 
 _SAMPLED_KEYS_MAX: Final = 256

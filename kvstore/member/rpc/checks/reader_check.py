@@ -19,13 +19,9 @@ import msgspec
 from kvstore import types as t
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.layers import KIND_DESCRIPTIONS
-from kvstore.documents.properties import PROPERTY_OF
 from kvstore.member.rpc.checks.changed_layers import OMITTED, Layers
-from kvstore.member.rpc.checks.overrides import Misfit
 from kvstore.member.rpc.checks.retyping import keep_types
-from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
 from kvstore.member.rpc.checks.turns import Turns
-from kvstore.member.rpc.checks.verdicts import LAYOUT, LostValue, Verdict, Verdicts, format_of
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.member.rpc.system_access import SystemAccess
@@ -34,6 +30,10 @@ from kvstore.schemas.checker import key_text
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.quoting import NAMES_MAX, command, counted, some_of
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.documents.properties import PROPERTY_OF
+lazy from kvstore.member.rpc.checks.overrides import Misfit
+lazy from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
+lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, LostValue, Verdict, Verdicts, format_of
 
 VERDICTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """The memory for verdicts, which holds about 10,000."""

@@ -13,9 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from contextlib import aclosing
 
 from kvstore import types as t
-from kvstore.changes.unmasked import masking_advice, unmasked_findings
 from kvstore.documents.placeholders import is_placeholder
-from kvstore.documents.properties import loose_name
 from kvstore.documents.values import DEPTH_MAX
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
@@ -24,6 +22,8 @@ from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.member.rpc.visibility import HIDDEN_LAYER
 from kvstore.schemas.checker import key_text
 from kvstore.util.prefixes import common_prefix
+lazy from kvstore.changes.unmasked import masking_advice, unmasked_findings
+lazy from kvstore.documents.properties import loose_name
 
 
 class _Spellings:

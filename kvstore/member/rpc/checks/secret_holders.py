@@ -4,7 +4,6 @@ from collections.abc import Hashable, Sequence
 from functools import partial
 
 from kvstore import types as t
-from kvstore.changes.unmasked import masking_advice
 from kvstore.documents.embedded_secrets import embedded_secrets, may_hold, possible_holders
 from kvstore.documents.hints import Hint
 from kvstore.errors import ErrorKind
@@ -16,6 +15,7 @@ from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.util.quoting import NAMES_MAX, escape_text
+lazy from kvstore.changes.unmasked import masking_advice
 
 
 async def check_secret_policy(

@@ -15,7 +15,6 @@ from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.dependencies import area_of
 from kvstore.member.rpc.checks.stored_files import StoredFiles
 from kvstore.member.rpc.checks.writes import GateReads, Writes, findings_of
 from kvstore.member.rpc.context import CallContext, Reply
@@ -25,6 +24,7 @@ from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.footprint import Detail
 from kvstore.store.mvcc.value_types import current_hint, current_type
+lazy from kvstore.member.rpc.checks.dependencies import area_of
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""

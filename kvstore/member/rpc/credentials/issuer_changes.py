@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
-from kvstore.shared.issuers.public_issuers import void_mappings, void_reason
-from kvstore.shared.issuers.trusted import settings_of
 from kvstore.store.auth.service_accounts import check_issuer
 from kvstore.types.credentials import HIDDEN_SECRET, TrustedIssuer
+lazy from kvstore.shared.issuers.public_issuers import void_mappings, void_reason
+lazy from kvstore.shared.issuers.trusted import settings_of
 
 
 def without_secret(issuer: TrustedIssuer) -> TrustedIssuer:

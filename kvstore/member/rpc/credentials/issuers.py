@@ -13,23 +13,24 @@ from kvstore.member.node.status import NodeStatus
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.credentials.sessions import Sessions
 from kvstore.member.rpc.credentials.tokens import invalid
-from kvstore.shared.issuers.issuer import Issuer
 from kvstore.shared.issuers.jwks_cache import IssuerKeys
-from kvstore.shared.issuers.jwt import (
+from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
+from kvstore.shared.runtime.slow_imports import import_on_thread
+from kvstore.store.auth.identity import SEPARATOR, Identity
+from kvstore.store.auth.service_accounts import subject_principal
+from kvstore.types import SignIn, TrustedIssuer
+lazy from kvstore.shared.issuers import jwks_fetch
+lazy from kvstore.shared.issuers.issuer import Issuer
+lazy from kvstore.shared.issuers.jwt import (
     InvalidTokenError,
     Token,
     is_unverified,
     subject_of,
     verify_token,
 )
-from kvstore.shared.issuers.oidc import Provider
-from kvstore.shared.issuers.public_issuers import customer_claims, is_void, mapping_note
-from kvstore.shared.issuers.trusted import matches, settings_of
-from kvstore.shared.runtime.fd_limits import is_caused_by_fd_limit
-from kvstore.store.auth.identity import SEPARATOR, Identity
-from kvstore.store.auth.service_accounts import subject_principal
-from kvstore.types import SignIn, TrustedIssuer
-lazy from kvstore.shared.issuers import jwks_fetch
+lazy from kvstore.shared.issuers.oidc import Provider
+lazy from kvstore.shared.issuers.public_issuers import customer_claims, is_void, mapping_note
+lazy from kvstore.shared.issuers.trusted import matches, settings_of
 
 log = logging.getLogger("kvstore.auth")
 
@@ -58,6 +59,7 @@ def issuer_of(principal: str) -> str | None:
 
 async def fetch(url: str, **options: Any) -> bytes:
     """Make a request to an issuer. See ``fetch_keys``."""
+    await import_on_thread("kvstore.shared.issuers.jwks_fetch")
     return await jwks_fetch.fetch_keys(url, **options)
 
 

@@ -10,16 +10,20 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.documents.dotnet import DOTNET
-from kvstore.documents.explanation import Explanation
 from kvstore.documents.layers import Layer
 from kvstore.errors import KvError
-from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.views import SharedResult
 from kvstore.member.rpc.prefix_reads import policies_of
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import Checker, ViolationError
-from kvstore.schemas.document import (
+from kvstore.schemas.layer_cache import ResultKind
+from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.util.cycles import copy_of
+from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.documents.explanation import Explanation
+lazy from kvstore.member.rpc.document_errors import DocumentConflictError
+lazy from kvstore.schemas.document import (
     DOCUMENT_SECONDS,
     TOO_SLOW,
     InvalidDocument,
@@ -27,10 +31,6 @@ from kvstore.schemas.document import (
     explain_document,
     find_repeated_names,
 )
-from kvstore.schemas.layer_cache import ResultKind
-from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.util.cycles import copy_of
-from kvstore.util.time_slicing import Budget, Sliced
 
 SMALL_KEYS_MAX: Final = 512
 SMALL_BYTES_MAX: Final = 16 * 1024

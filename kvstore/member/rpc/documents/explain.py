@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.explanation import Explanation
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.output import FORMATS
 from kvstore.errors import Code, KvError
@@ -16,7 +15,6 @@ from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.document_reads.past import read_past
 from kvstore.member.rpc.document_reads.snapshot import FindViolations, Snapshot
 from kvstore.member.rpc.document_reads.views import checked
-from kvstore.member.rpc.documents.origins import PropertyDescriber
 from kvstore.member.rpc.history import HistoryHandlers
 from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.instances import InstanceReaders
@@ -26,6 +24,8 @@ from kvstore.member.rpc.waiter import Tasks
 from kvstore.schemas.checker import key_text
 from kvstore.schemas.time_limit import TimeLimit
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.documents.explanation import Explanation
+lazy from kvstore.member.rpc.documents.origins import PropertyDescriber
 
 _STEP: Final = 32
 

@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from kvstore import types as t
-from kvstore.routes.ownership.instances import canonical_address
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.types.prefixes import SERVICES
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.routes.ownership.instances import canonical_address
 
 _STEP: Final = 256
 """Versions read from the log at a time."""

@@ -22,8 +22,6 @@ from kvstore.member.rpc.ownership.limits import instance_rejection
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
-from kvstore.routes.ownership.instances import canonical_address, is_alias
-from kvstore.routes.ownership.writer import Writer
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.schemas.workers import Workers
 from kvstore.store.auth.authorize import write_coverage
@@ -36,6 +34,8 @@ from kvstore.types.health_rule import SHORT_HOSTS
 from kvstore.types.prefixes import CONSUMERS, ROUTES, SERVICES
 from kvstore.util.cycles import copy_of
 from kvstore.util.quoting import escape_bytes
+lazy from kvstore.routes.ownership.instances import canonical_address, is_alias
+lazy from kvstore.routes.ownership.writer import Writer
 
 GUARDED: Final = (SERVICES, ROUTES, CONSUMERS, DEFINITIONS)
 """Writes outside these prefixes need no check."""

@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 
 from kvstore import types as t
 from kvstore.documents.embedded_secrets import possible_holders
-from kvstore.documents.properties import loose_name
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.dependencies import area_of, combines_values, named_layers
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.store.mvcc.footprint import Detail, Footprint
 from kvstore.types.definitions import DEFINITIONS
+lazy from kvstore.documents.properties import loose_name
+lazy from kvstore.member.rpc.checks.dependencies import area_of, combines_values, named_layers
 
 
 def add_value_reads(

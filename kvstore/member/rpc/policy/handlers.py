@@ -9,7 +9,6 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
@@ -17,7 +16,6 @@ from kvstore.member.rpc.checks.handlers import CheckHandlers
 from kvstore.member.rpc.checks.respelled_secrets import check_stored_spellings
 from kvstore.member.rpc.checks.secret_files import secret_policy_warnings
 from kvstore.member.rpc.checks.secret_holders import check_secret_policy
-from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, reported_layers
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.fairness.pool import RequestPool, owner_of
 from kvstore.member.rpc.policy.delegated import takeover_warnings
@@ -51,6 +49,8 @@ from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.value_types import current_hint
 from kvstore.types.prefixes import GATEWAY, GATEWAYS, SERVICES
+lazy from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
+lazy from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, reported_layers
 
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from contextlib import aclosing
 
 from kvstore import types as t
-from kvstore.changes.unmasked import describe_neighbors
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.schemas.checker import key_text
 from kvstore.util.quoting import some_of
+lazy from kvstore.changes.unmasked import describe_neighbors
 
 
 async def neighbor_warnings(backend: Backend, prefix: bytes) -> list[str]:

@@ -15,7 +15,6 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from kvstore import types as t
-from kvstore.changes.layout import layouts_of
 from kvstore.member.rpc.prefix_index import PrefixIndex
 from kvstore.member.rpc.readers.definitions import DefinitionIndex
 from kvstore.member.rpc.readers.instances import InstanceReaders
@@ -24,6 +23,7 @@ from kvstore.member.rpc.records.rollouts import overlaps
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.types.definitions import HOST, Definition, host_of
 from kvstore.util.time_slicing import Budget, Sliced
+lazy from kvstore.changes.layout import layouts_of
 
 
 class CheckedReaders:

@@ -5,9 +5,9 @@ If ``config/shop/`` has keys, then it, ``config/shop-local/`` and ``secrets/shop
 
 from collections.abc import Iterator
 
-from kvstore.changes.layout import TOP_FOLDERS
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
+lazy from kvstore.changes.layout import TOP_FOLDERS
 
 
 def has_keys_under(store: Store, prefix: bytes) -> bool:

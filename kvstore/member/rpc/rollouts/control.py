@@ -8,7 +8,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.checks.pipeline import absent_kinds
 from kvstore.changes.checks.table import ROLLOUT_KINDS
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.batches import checked_hints, operations_max
@@ -42,13 +41,14 @@ from kvstore.member.rpc.rollouts.status import States, StatusReader
 from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
-from kvstore.rollouts import messages
 from kvstore.schemas.checker import ViolationError
 from kvstore.store.apply.conflicts import FORMAT_WITH_CONFLICT_RANGES
 from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.validation import check_txn, request_cost
+lazy from kvstore.changes.checks.pipeline import absent_kinds
+lazy from kvstore.rollouts import messages
 
 ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""

@@ -1,11 +1,11 @@
 """The service and the team that a member confirms for a report, which decide its group."""
 
 from kvstore import types as t
-from kvstore.changes.layout import TOP_FOLDERS
 from kvstore.store.auth.authorize import write_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.store import AuthStore
 from kvstore.types.prefixes import SERVICES_TEXT
+lazy from kvstore.changes.layout import TOP_FOLDERS
 
 
 def registration_key(named: str, instance: str) -> str:

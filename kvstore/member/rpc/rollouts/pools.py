@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from kvstore import types as t
 from kvstore.member.rpc.rollouts.killed_turns import TURNS, key_part
 from kvstore.member.rpc.system_access import SystemAccess
-from kvstore.rollouts.groups import group_of
 from kvstore.store.mvcc.keyrange import prefix_end
+lazy from kvstore.rollouts.groups import group_of
 
 GROUPS: Final = TURNS + b"groups/"
 """The pools of groups. Former pools sort before this, because their names are hexadecimal."""

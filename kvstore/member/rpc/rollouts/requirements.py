@@ -12,11 +12,11 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.policy.rollout_rules import emergency_problem
 from kvstore.member.rpc.records.rollouts import StoredRollout, mod_revision, stray_key, text_of
 from kvstore.member.rpc.rollouts.authors import author_of
-from kvstore.rollouts.machine.findings import Verdict
-from kvstore.rollouts.machine.selection import choose
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity, name_of
 from kvstore.store.mvcc.policies import PolicyTable
+lazy from kvstore.rollouts.machine.findings import Verdict
+lazy from kvstore.rollouts.machine.selection import choose
 
 STEPS_MAX: Final = 100
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")

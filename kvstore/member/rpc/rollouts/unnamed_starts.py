@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.rollouts.killed_turns import TURNS, key_part
-from kvstore.rollouts.groups import group_of
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
+lazy from kvstore.rollouts.groups import group_of
 
 _DOWN: Final = TURNS + b"starts/down/"
 NAMED: Final = TURNS + b"starts/named/"

@@ -29,7 +29,7 @@ export class FileError extends Error {
   }
 }
 
-/** The largest file that the node parses (FILE_BYTES_MAX in convert.py). */
+/** The largest file that the node parses (FILE_BYTES_MAX in paths.py). */
 export const DOCUMENT_BYTES_MAX = 32 * 1024 * 1024;
 
 /** Have the node apply one of the rules in folder_rules.py. */
