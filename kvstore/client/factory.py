@@ -23,10 +23,7 @@ lazy from kvstore.client.transport.aio import AsyncTransport
 
 _LATE_MODULES: Final = (
     "fractions",
-    "kvstore.client.rpc.stream",
-    "kvstore.client.rpc.watch",
     "kvstore.types.teams",
-    "selectors",
     "shlex",
 )
 """The modules that the client imports lazily only so that commands start faster."""

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
+from kvstore.client.rpc.stream import ResponseStream, StreamLostError
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.liveness import (
@@ -23,7 +24,6 @@ from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.types import calls
 from kvstore.types.rows import Rpc
-lazy from kvstore.client.rpc.stream import ResponseStream, StreamLostError
 
 OBSERVE_IDLE_SECONDS: Final = 30.0
 RECHECK_SECONDS: Final = 1.0

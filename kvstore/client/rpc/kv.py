@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
+from kvstore.client.rpc.watch import Watch
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.watch.status import IDLE_SECONDS, OnStatus
 from kvstore.types import calls
-lazy from kvstore.client.rpc.watch import Watch
 
 
 class KvMethods(ClientMethods):

@@ -6,11 +6,11 @@ lazy import hashlib
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods
+from kvstore.client.rpc.stream import ResponseStream, StreamLostError
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.sync import Endpoint
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
-lazy from kvstore.client.rpc.stream import ResponseStream, StreamLostError
 
 SNAPSHOT_SILENCE_SECONDS: Final = 300.0
 """A member measures the whole snapshot before it sends the first byte."""

@@ -1,12 +1,12 @@
 """A duplex connection and a signal for the synchronous client."""
 
 import contextlib
+import selectors
 import socket
 import threading
 import time
 from collections import deque
 from typing import Final
-lazy import selectors
 lazy import ssl
 
 CHUNK_BYTES: Final = 64 * 1024

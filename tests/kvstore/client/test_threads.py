@@ -1,7 +1,7 @@
 """Threads that share a client run concurrently and log in once."""
 
 import threading
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from types import SimpleNamespace
 
 import pytest
@@ -31,11 +31,11 @@ def test_requests_streams_and_watches_run_concurrently(script, http_response, st
     together = threading.Barrier(THREADS, timeout=10)
 
     def once_all_are_here(response):
-        def wait():
+        def respond():
             together.wait()
             return response
 
-        return wait
+        return respond
 
     for _ in range(THREADS - 2):
         script.on(A, once_all_are_here(http_response(OK)))
@@ -45,6 +45,9 @@ def test_requests_streams_and_watches_run_concurrently(script, http_response, st
         calls = [threads.submit(client.put, "k", "v") for _ in range(THREADS - 2)]
         other = client.clone([B])
         watching = threads.submit(other.watch, "k")
+        # The script answers B's connections in order, so the watch must be the first.
+        while together.n_waiting < THREADS - 1 and not watching.done():
+            wait([watching], timeout=0.001)
         locked = threads.submit(other.lock, "l")
         assert [call.result(10).header.revision for call in calls] == [7] * (THREADS - 2)
         assert locked.result(10).key == b"k"
