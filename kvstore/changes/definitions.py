@@ -24,6 +24,7 @@ from kvstore.types.definitions import (
     read_definition,
 )
 from kvstore.types.prefixes import prefix_end
+from kvstore.types.reports import FILES_FORMAT
 from kvstore.util.quoting import command, some_of
 
 ATTEMPTS_MAX: Final = 16
@@ -137,7 +138,9 @@ def _combined(name: str, stored: Definition | None, options: DefinitionOptions) 
     own = own_layers(name)
     layers = tuple(map(_completed, options.layers))
     if stored is None:
-        layers = layers or (BASE_LAYER, *own)
+        # Each shared value would become a file in the program's folder.
+        shared = () if FILES_FORMAT in options.formats else (BASE_LAYER,)
+        layers = layers or (*shared, *own)
         formats = () if options.formats else Definition(layers).formats
         stored = Definition(layers, promoted=own[0] if own[0] in layers else "", formats=formats)
     elif layers and (dropped := [each for each in stored.layers if each not in layers]):

@@ -85,9 +85,9 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
     """Define a service, so that its name is enough to read its configuration.
 
     The standard layout is config/base/, config/NAME/, config/NAME-local/ and secrets/NAME/. The
-    last three are marked as empty on purpose if they have no keys yet. The definition is the key
-    service-definitions/NAME. For an existing service, the options add to its definition; only
-    --replace removes a layer or a format.
+    last three are marked as empty on purpose if they have no keys yet. With --format files, it
+    omits config/base/. The definition is the key service-definitions/NAME. For an existing service,
+    the options add to its definition; only --replace removes a layer or a format.
     """
     del options["message"]
 

@@ -54,6 +54,12 @@ def test_base_with_keys_is_required(site, add):
     assert "optional" not in stored(site)
 
 
+def test_service_that_reads_files_has_no_shared_layer(site, add):
+    site.db.put("config/base/region", "eu")
+    add(formats=["files"])
+    assert stored(site) == {"layers": OWN, "promoted": "config/shop/", "formats": ["files"]}
+
+
 def test_other_empty_layer_gets_a_warning_and_no_mark(site, add):
     output = add(layers=["confg/shared", "config/shop", "hosts/{host}"])
     assert "confg/shared/ has no keys" in output
