@@ -39,15 +39,17 @@ nav:
       - Tutorial: docs/guides/tutorial.md
       - docs/how-do-i.md
       - Services:
+          - docs/concepts/layout.md
+          - docs/guides/gitops.md
+          - docs/guides/secrets.md
           - docs/guides/recipes.md
           - docs/guides/existing-folder.md
-          - docs/guides/languages.md
           - docs/guides/containers.md
-          - docs/guides/rollouts.md
-          - docs/guides/secrets.md
-          - docs/guides/gitops.md
+          - docs/guides/languages.md
           - docs/guides/service-discovery.md
           - docs/guides/proxies.md
+          - docs/guides/rollouts.md
+          - docs/guides/promotion.md
           - docs/guides/teams.md
           - docs/guides/console.md
       - Gateway:
@@ -98,7 +100,6 @@ nav:
           - docs/guides/consul.md
           - docs/guides/kubernetes.md
       - Concepts:
-          - Layout: docs/concepts/layout.md
           - Guarantees: docs/concepts/guarantees.md
           - Security model: docs/concepts/security.md
           - Locks: docs/concepts/locks.md

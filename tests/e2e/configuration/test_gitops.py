@@ -121,7 +121,7 @@ def test_guide_commands_print_documented_output(
 ) -> None:
     if not (ROOT / ".venv" / "bin" / "kvstore").exists():
         pytest.skip("no .venv; run `make setup`")
-    text = PAGE.read_text().partition("\n## Promote staging to production\n")[0]
+    text = PAGE.read_text()
     blocks = re.findall(r"^```sh\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", text, re.M | re.S)
     assert len(blocks) == 3
     script = "echo ----\n".join(block for block, _ in blocks)

@@ -190,13 +190,8 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
 
 
 def shell_blocks(page: str) -> list[tuple[str, str]]:
-    """Return a page's shell blocks that need a running cluster, with their documented output.
-
-    ``PATH#HEADING`` selects the blocks from that heading on.
-    """
-    path, _, heading = page.partition("#")
-    text = (ROOT / path).read_text()
-    blocks = BLOCK.findall(text[text.index(f"# {heading}") :])
+    """Return a page's shell blocks that need a running cluster, with their documented output."""
+    blocks = BLOCK.findall((ROOT / page).read_text())
     return [(block, shown) for block, shown in blocks if not INSTALLS_OR_STARTS.search(block)]
 
 
@@ -239,7 +234,7 @@ def run_in_one_terminal(network: Network, *pages: str, setup: str = "") -> None:
 
 @pytest.mark.long
 def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) -> None:
-    names = ("languages.md", "rollouts.md", "gitops.md#Promote staging to production")
+    names = ("languages.md", "rollouts.md", "promotion.md")
     pages = [f"docs/guides/{name}" for name in names]
     (put,) = re.findall(r"(?m)^\$ (kvstore put .*)", (ROOT / "docs/guides/secrets.md").read_text())
     try:
@@ -248,7 +243,7 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
         network.run(f"cd {tmp_path}; echo sesame > password.txt; {put}")
         network.run("kvstore policy delete config/shop/db/password --force")
     finally:
-        for prefix in ("config/shop/", "config/shop-local/", "secrets/shop/"):
+        for prefix in ("config/shop/", "secrets/shop/"):
             network.run(f"curl -X DELETE 'http://127.0.0.1:2379/v1/policies/{prefix}?force'")
 
 

@@ -30,9 +30,8 @@ STARTED: Final = {
     "kvstore cluster": "grep -q 'Ctrl-C stops all nodes' $log",
     "kvstore serve": f"grep -q '{READY_LINE.decode()}' $log",
     "kvstore run": "kvstore rollout status config/ | grep applied",
-    "kvstore gateway\n": "curl -sf http://127.0.0.1:8080/shop/health",
+    "kvstore gateway\n": "curl -sf 127.0.0.1:8080/shop/health || curl -sf 127.0.0.1:8080/web/",
     "client.yaml gateway\n": "kvstore --config prod/admin.yaml get --prefix gateway/ | grep .",
-    "kvstore agent": "curl -sf http://127.0.0.1:8500/health",
 }
 """The commands that keep their own terminal, and what the reader waits for."""
 
