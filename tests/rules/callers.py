@@ -86,7 +86,7 @@ UNRELATED = _callers(
     """,
     """
     keys, search, explain, policies, changes, rollouts, instances, gateway, tokens, cluster,
-    usage, leases
+    usage, leases, compare
     """,
 )
 """These summarize no service, edit no document or route, and grant, delete or rename no prefix."""

@@ -137,7 +137,7 @@ class Console:
             )
         elif action == "render":
             response = await self._converter.render(body)
-        elif action in ("hints", "rejections"):
+        elif action in ("definition", "hints", "rejections"):
             response = await self._run(action, body, self._callers.of(request))
         else:
             response = await self._converter.apply_rule(action, body)
@@ -174,10 +174,12 @@ async def _query(
     name: str, body: bytes, caller: CallContext, backend: Backend, send: Send
 ) -> object:
     # This runs on the thread, where the import does not stall the event loop.
-    from kvstore.member.console import changes, listings  # noqa: PLC0415
+    from kvstore.member.console import changes, definitions, listings  # noqa: PLC0415
 
     if name == "change":
         return await changes.make_change(body, caller, send, backend)
+    if name == "definition":
+        return await definitions.plan(body, send)
     return await (listings.hints(body, send) if name == "hints" else listings.rejections(send))
 
 

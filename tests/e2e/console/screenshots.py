@@ -25,6 +25,7 @@ from tests.e2e.processes import wait_for
 GUIDES: Final = Path(__file__).parents[3] / "docs" / "guides"
 FLAGS: Final = ("--bcrypt-cost=4", "--ui-label=staging")
 SHOP: Final = "config/shop/"
+STAGING: Final = "config/shop-staging/"
 PAY: Final = "config/pay/"
 SHARED: Final = "config/base/"
 SERVICES: Final = (
@@ -32,10 +33,16 @@ SERVICES: Final = (
     *("mail", "orders", "pay", "reviews", "search", "shop"),
 )
 SETTINGS: Final = {
-    "db": {"host": "db1.internal", "port": 5432, "password": "example"},
+    "db": {"pool": 10, "port": 5432, "password": "example"},
     "limits": {"rps": 100, "burst": 20},
     "regions": ["eu", "us"],
     "debug": False,
+}
+STAGED: Final = {
+    "db": {"pool": 10, "port": 5432},
+    "limits": {"rps": 500, "burst": 20},
+    "regions": ["eu", "us"],
+    "checkout": "one-page",
 }
 SCHEMA: Final = {
     "properties": {"limits": {"properties": {"rps": {"type": "integer", "maximum": 1000}}}}
@@ -85,16 +92,26 @@ def populate(cluster: Cluster) -> None:
         client.policy_set(t.Policy(SHOP.encode(), schema=json.dumps(SCHEMA), keep_versions=20))
         client.policy_set(t.Policy(f"{SHOP}db/password".encode(), secret=True))
         client.policy_set(t.Policy(PAY.encode(), require_rollout=True, require_approval=True))
+        client.policy_set(t.Policy(b"secrets/", secret=True))
+        for name, host in (("shop", "db1.internal"), ("shop-staging", "db.staging.internal")):
+            client.put(f"config/{name}-local/db/host", host)
+            client.put(f"secrets/{name}/api_key", f"the key of {name}")
+            layers = [SHARED, f"config/{name}/", f"config/{name}-local/", f"secrets/{name}/"]
+            definition = {"layers": layers, "promoted": layers[1]}
+            client.put(f"service-definitions/{name}", json.dumps(definition))
+        client.role_grant_permission("deploy", t.PermissionType.READ, b"secrets/", b"secrets0")
     defaults = {"log_level": "info", "limits": {"rps": 50}}
     send(cluster, "PUT", f"/v1/config?prefix={SHARED}&format=json", defaults, "Add the defaults")
     send(cluster, "PUT", f"/v1/config?prefix={SHOP}&format=json", SETTINGS, "Import shop.yaml")
+    send(cluster, "PUT", f"/v1/config?prefix={STAGING}&format=json", STAGED, "Try the new checkout")
     for rps, message in ((400, "Prepare for the sale"), (250, "Reduce the database's load")):
         send(cluster, "PATCH", f"/v1/config?prefix={SHOP}", {"limits": {"rps": rps}}, message)
 
 
 def report(cluster: Cluster) -> bool:
     """Let four instances confirm their values, and return whether one of them is a canary."""
-    query, has_canary = f"prefix={SHARED}&prefix={SHOP}&session=1", False
+    layers = (SHARED, SHOP, "config/shop-local/", "secrets/shop/")
+    query, has_canary = "".join(f"prefix={layer}&" for layer in layers) + "session=1", False
     for name in ("shop-1", "shop-2", "shop-3", "shop-4"):
         view = send(cluster, "GET", f"/v1/config?{query}&instance={name}")
         body = {"revision": view["revision"], "rollout": view["rollout"], "reload": "live"}
@@ -140,6 +157,9 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     set_text(page, text.replace("250", "2500"))
     capture("document", "Line 6")
     set_text(page, text)
+
+    go(page, "compare/?from=shop-staging&to=shop")
+    capture("compare", "Promote 2 keys and delete 1 key", "db.staging.internal")
 
     start_rollouts(cluster)
     go(page, "rollouts/")

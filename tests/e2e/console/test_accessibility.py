@@ -27,6 +27,7 @@ PLACES = (
         "services/axe",
     ),
     *("gateway/", "gateway/?url=http%3A%2F%2Faxe%2F", "users/", "users/?user=axe&what=read"),
+    *("services/?do=add", "services/axe?do=edit", "compare/?from=axe&to=axe-copy%2F"),
     *("overview/", "explain/?prefix=axe/"),
     *("instances/", "policies/", "policies/?do=new", "bulk/axe/?do=import", "document/axe/"),
 )
@@ -40,6 +41,7 @@ def stored(shared_cluster_of_module: Cluster) -> Iterator[Cluster]:
         db.put("axe/value", '{"a": [1, true, null]}')
         db.put("axe/value", '{"a": [1, false, null]}')
         db.put("axe/other", "b")
+        db.put("service-definitions/axe", '{"layers": ["axe/"], "promoted": "axe/"}')
         db.put("gateway/routes/axe", "path: /axe\nservice: axe\n")
         client.user_add("axe", "pw")
         client.role_add("axe")

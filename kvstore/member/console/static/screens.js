@@ -9,6 +9,7 @@ import { canAccessSome } from "./parts/prefix.js";
 
 const readsUnder = (prefix) => () => canAccessSome("read", bytesOf(prefix));
 const readsKeys = readsUnder("");
+const readsServices = () => ["services/", "service-definitions/"].some((prefix) => readsUnder(prefix)());
 const hasRootRole = () => !session.current.authentication || session.current.is_root;
 
 const MENU = {
@@ -16,7 +17,8 @@ const MENU = {
     overview: { title: "Overview", shortcut: "h", listsFindings: true },
   },
   Services: {
-    services: { title: "Services", shortcut: "v", reads: "services/", mayOpen: readsUnder("services/") },
+    services: { title: "Services", shortcut: "v", reads: "services/", mayOpen: readsServices },
+    compare: { title: "Compare", shortcut: "p", mayOpen: readsServices },
   },
   Configuration: {
     keys: { title: "Keys", shortcut: "k", reads: "prefix", mayOpen: readsKeys },

@@ -26,11 +26,12 @@ export const explainLink = (layers) => `${link("explain")}?${queryOf(layers)}`;
 /** Keep each number as the member wrote it: JavaScript would round a 64-bit ID. */
 const exactly = (_, value, context) => (typeof value === "number" && context ? JSON.rawJSON(context.source) : value);
 
+export const readExplanation = async (path, signal) => JSON.parse(await (await call("GET", path, { signal })).text(), exactly);
+
 /** Load and render the explanation of layers, given as strings. A later layer overrides an earlier one. */
 export async function origins(layers, signal) {
   const path = `/v1/config?${queryOf(layers)}&explain`;
-  const explanation = JSON.parse(await (await call("GET", path, { signal })).text(), exactly);
-  const { properties, warnings } = explanation;
+  const { properties, warnings } = await readExplanation(path, signal);
   const policies = properties.some(({ masked }) => masked) ? await readPolicies(new Uint8Array(), signal) : null;
   const rows = table("Merged configuration", ["Property", "Value", "Type", "Origin", "Last change", ""]);
   const filter = h("input", { type: "search", "aria-label": "Filter properties", placeholder: "Filter properties", on: { input: show } });
@@ -40,7 +41,7 @@ export async function origins(layers, signal) {
     const matching = properties.filter(({ name }) => name.toLowerCase().includes(filter.value.toLowerCase()));
     rows.show(matching.slice(0, SHOWN).map((property) => ({ id: property, signature: "", cells: () => [...cellsOf(property), actionsOf(property, layers, policies)] })));
     if (matching.length > SHOWN) setText(note, `${count(matching.length - SHOWN)} more; filter by name to see them`);
-    else setText(note, matching.length ? "" : `0 of ${plural(properties.length, "property", "properties")}`);
+    else setText(note, matching.length ? "" : !properties.length ? "These layers have no values yet." : `0 of ${plural(properties.length, "property", "properties")}`);
   }
 
   show();
@@ -52,13 +53,13 @@ export async function origins(layers, signal) {
 function cellsOf(property) {
   const { name, type, key, time, overrides, merged_keys: merged = [] } = property;
   return [
-    h("span.mono", {}, printable(name)),
-    valueOf(property),
+    h("span.mono", {}, noWrap(printable(name))),
+    propertyValue(property),
     h("span.quiet", {}, noWrap(type)),
     [
       keyLink(key),
       merged.map((other) => h("div.quiet", {}, "merged with ", keyLink(other))),
-      overrides.map((other) => h("div.quiet", {}, "overrides ", valueOf(other), " in ", keyLink(other.key))),
+      overrides.map((other) => h("div.quiet", {}, "overrides ", propertyValue(other), " in ", keyLink(other.key))),
     ],
     h("div.quiet", {}, author(property), h("div", {}, relativeTime(time))),
   ];
@@ -80,17 +81,20 @@ function actionsOf({ name, path, key, masked }, layers, policies) {
     return exposes ? [anchor, h("div.quiet", {}, "not masked there without a secret policy")] : anchor;
   };
   const later = folders.slice(folders.findLastIndex((folder) => key.startsWith(folder)) + 1);
-  const actions = [action("Edit", key, folders.includes(key) ? inDocument(key) : inKey(key)), ...later.map(override)].filter(Boolean);
-  return actions.length ? actions.map((each) => h("div.property-action", {}, each)) : null;
+  const line = (content) => content && h("div.property-action", {}, content);
+  const overrides = later.map(override).filter(Boolean).map(line);
+  const edit = line(action("Edit", key, folders.includes(key) ? inDocument(key) : inKey(key)));
+  if (!edit && !overrides.length) return null;
+  return [edit, overrides.length > 1 ? h("details", {}, h("summary", { "aria-label": `Override ${printable(name)}` }, "Override"), overrides) : overrides];
 }
 
 /** Complete a layer that ends with a name, as the member does. */
 const folderOf = (layer) => (/[A-Za-z0-9\P{ASCII}]$/u.test(layer) ? `${layer}/` : layer);
 
-const keyLink = (key) => h("a.mono", { href: link("key", bytesOf(key)) }, printable(key));
+export const keyLink = (key) => h("a.mono", { href: link("key", bytesOf(key)) }, printable(key));
 
 /** Render a value as JSON, in which "false" differs from false. */
-function valueOf({ value, masked }) {
+export function propertyValue({ value, masked }) {
   const text = JSON.stringify(value);
   if (masked || anyPrivateKey(bytesOf(text))) return mask();
   return h("span.mono", {}, printable(text.length > VALUE_LENGTH_MAX ? `${text.slice(0, VALUE_LENGTH_MAX)}…` : text));

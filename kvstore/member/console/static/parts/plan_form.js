@@ -38,13 +38,14 @@ function labelOf(verb, entries) {
  * @param {Array<object>} entries at least one; see lib/change.js
  * @param {object} options `request` is the one that was planned, or a function that returns it for the selected entries;
  *     `verb` labels the button; `prefix` must be typed to confirm many deletions; `about` summarizes the selected
- *     entries; `refresh` rebuilds the plan; `policies` covers all keys of the plan; for `detail` and `chooses`, see `planView`
+ *     entries; `refresh` rebuilds the plan; `policies` covers all keys of the plan; for `detail` and `chooses`, see `planView`;
+ *     `preview` replaces that view
  * @returns {Array<Element>}
  */
-export function planForm(entries, { request: planned, signal, verb, prefix, about, refresh, policies, detail, chooses }) {
+export function planForm(entries, { request: planned, signal, verb, prefix, about, refresh, policies, detail, chooses, preview }) {
   const outcome = h("div", { "aria-live": "polite" });
   const button = h("button", { type: "button", on: { click: () => attempt(outcome, write) } });
-  const view = planView(entries, { signal, policies, detail, chooses, onChoice: () => showChoice() });
+  const view = preview ?? planView(entries, { signal, policies, detail, chooses, onChoice: () => showChoice() });
   const retry = h("button", { type: "button", on: { click: refresh } }, "Preview again");
 
   function showChoice() {

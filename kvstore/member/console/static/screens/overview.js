@@ -1,6 +1,7 @@
 // The landing page: the state of the cluster and its services at a glance. Each part loads, and fails, on its own.
 
 import { bytesField, bytesOf, printable } from "../lib/bytes.js";
+import { DEFINITIONS } from "../lib/definitions.js";
 import { fill, fillOnChange, h, loading, setText } from "../lib/dom.js";
 import { count, duration, plural, size } from "../lib/format.js";
 import { HEALTH_PATH, backupAge, isFaulty, nameOf, pressingOf, toneOf } from "../lib/health.js";
@@ -12,6 +13,7 @@ import { author } from "../parts/author.js";
 import { findingList } from "../parts/findings.js";
 import { prefixName } from "../parts/policy_summary.js";
 import { poll } from "../parts/poll.js";
+import { canAccessSome } from "../parts/prefix.js";
 import { recentChanges } from "../parts/recent_changes.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { lamp } from "../parts/table.js";
@@ -131,11 +133,11 @@ function backupTile({ age, isComplete }) {
 function servicesPart(signal) {
   const { element, show } = card("Services", "services");
   async function refresh() {
-    const { services, more, is_restricted: isRestricted, unserved_routes: unserved } = await readServices(signal);
+    const { services, defined, more, is_restricted: isRestricted, unserved_routes: unserved } = await readServices(signal);
     const others = services.filter(({ health }) => health !== "healthy");
     const pressing = services.filter((service) => service.needs_attention);
     // A team has few services, and wants a link to each.
-    show({ total: services.length, healthy: services.length - others.length, listed: services.length > SHOWN ? others : services, more, isRestricted }, servicesPanel);
+    show({ total: services.length, healthy: services.length - others.length, listed: services.length + defined.length > SHOWN ? others : [...services, ...defined], defined: defined.length, more, isRestricted }, servicesPanel);
     const routes = unserved ? [`No gateway is running for ${plural(unserved, "route")}`] : [];
     if (pressing.length) return { tone: serviceTone(pressing[0]), text: [`${plural(pressing.length, "service needs", "services need")} attention`, ...routes].join(" · ") };
     if (unserved) return { tone: "warning", text: routes[0] };
@@ -145,12 +147,14 @@ function servicesPart(signal) {
   return { element, refresh };
 }
 
-function servicesPanel({ total, healthy, listed, more, isRestricted }) {
+function servicesPanel({ total, healthy, listed, defined, more, isRestricted }) {
   const name = ({ service }) => h("a.name", { href: link("services", bytesOf(service)) }, printable(service));
   const row = (summary) => h("li", {}, lamp(serviceTone(summary), name(summary)), h(summary.fails_requests ? "span.whole.byline" : "span.aside", {}, serviceStatus(summary)));
   return [
     total ? figure(`${count(healthy)} of ${count(total)}`, "healthy") : figure("None", "registered"),
     shortList(listed, row, "services"),
+    defined && total + defined > SHOWN ? h("p.notes", {}, h("a", { href: link("services") }, `${plural(defined, "service")} without instances`)) : null,
+    !total && !defined && canAccessSome("write", bytesOf(DEFINITIONS)) ? h("p.notes", {}, h("a", { href: link("services", undefined, { do: "add" }) }, "Add a service")) : null,
     isRestricted ? h("p.quiet.notes", {}, "Only the services that you may read are counted.") : null,
     more ? h("p.warning.notes", {}, "There are too many instances to check them all.") : null,
   ];

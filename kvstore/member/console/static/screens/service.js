@@ -1,12 +1,14 @@
-// One service's page. Its instances' reports link it to its configuration; names are never used to guess.
+// One service's page. Its definition, or else its instances' reports, link it to its configuration; names are never used to guess.
 
 import { bytesField, bytesOf, printable, startsWith } from "../lib/bytes.js";
+import { commonLayers, definitionKey, readDefinition, readsFiles } from "../lib/definitions.js";
 import { fill, fillOnChange, h, loading, setText } from "../lib/dom.js";
 import { fetchJson } from "../lib/http.js";
 import { SERVICES } from "../lib/instances.js";
 import { ALL_ROLLOUTS, isInProgress, recentRollbacks, rolloutsPath } from "../lib/rollouts.js";
 import { link } from "../lib/router.js";
-import { readRoutes, readService, serviceStatus, serviceTone } from "../lib/services.js";
+import { readRoutes, readService, readsInstances, serviceStatus, serviceTone } from "../lib/services.js";
+import { can } from "../lib/session.js";
 import { shell } from "../lib/snippets.js";
 import { denied } from "../parts/denied.js";
 import { layerFiles } from "../parts/layer_files.js";
@@ -17,9 +19,11 @@ import { canAccessPrefix, canAccessSome } from "../parts/prefix.js";
 import { recentChanges } from "../parts/recent_changes.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { emptyState, table } from "../parts/table.js";
+import { undoAction } from "./changes_undo.js";
 import { ROUTE_COLUMNS, routeRow } from "./gateway.js";
 import { rolloutCards } from "./instances.js";
 import { endedRow } from "./instances_rollout.js";
+import { definitionPart } from "./service_definition.js";
 import { showInstances } from "./service_instances.js";
 
 const POLL_MS = 3000;
@@ -30,26 +34,38 @@ export async function openService({ view, route, signal, title }) {
   const name = new TextDecoder().decode(route.key);
   const prefix = bytesOf(`${SERVICES}${name}/`);
   title(`Service ${printable(route.key)}`);
-  if (!canAccessPrefix("read", prefix)) {
+  if (!readsInstances(name) && !can("read", definitionKey(name))) {
     fill(view, denied("read", prefix, { isPrefix: true }));
     return;
   }
   const state = h("p.state", { role: "status" }, "Checking…");
   const instances = h("section");
+  const definition = definitionPart(name, { signal, onRemoval: () => poller.start() });
   const routes = routesPart(name, signal);
   const rollouts = rolloutsPart({ signal, done: () => poller.start() });
   const configuration = configurationPart(name, { signal, onChoice: () => poller.start() });
   let summary = null;
   const poller = poll(POLL_MS, signal, async () => {
-    summary = await readService(name, signal);
+    const stored = await readDefinition(name, signal);
+    summary = await readService(name, Boolean(stored), signal);
     state.className = `state ${serviceTone(summary)}`;
     const reasons = () => [" · ", h("a", { href: link("instances") }, "See why")];
     fillOnChange(state, serviceStatus(summary), () => [serviceStatus(summary), summary.rejecting ? reasons() : null]);
-    await Promise.all([routes.refresh(), rollouts.refresh(summary), configuration.refresh(summary)]);
+    const views = viewsOf(stored?.definition, summary);
+    await Promise.all([definition.refresh(stored), routes.refresh(), rollouts.refresh(views), configuration.refresh(views, summary.more)]);
   });
-  fill(view, state, poller.element, rollouts.element, instances, routes.element, configuration.element);
+  fill(view, state, poller.element, definition.tasks, rollouts.element, definition.element, instances, routes.element, configuration.element);
   updateRelativeTimes(view, signal);
-  await Promise.all([showInstances(instances, prefix, { route, signal, latest: () => summary }), poller.start()]);
+  await Promise.all([readsInstances(name) && showInstances(instances, prefix, { route, signal, latest: () => summary }), poller.start()]);
+}
+
+/** Return the distinct lists of layers as {layers, isFiles, isDefined}: the definition's, and then those that the instances report. */
+function viewsOf(definition, { layers: reported, file_layers: fileLists = [] }) {
+  const files = new Set(fileLists.map((layers) => JSON.stringify(layers)));
+  const defined = definition ? commonLayers(definition) : null;
+  const others = reported.filter((layers) => JSON.stringify(layers) !== JSON.stringify(defined)).sort();
+  const view = (layers) => ({ layers, isDefined: layers === defined, isFiles: files.has(JSON.stringify(layers)) || (layers === defined && readsFiles(definition)) });
+  return (defined ? [defined, ...others] : others).map(view);
 }
 
 function routesPart(name, signal) {
@@ -71,8 +87,8 @@ function rolloutsPart(options) {
   const cards = rolloutCards(options);
   const rolledBack = table("Recent rollbacks", ["Rollout", "Result", "Author and message", "Time"]);
   const read = (path) => fetchJson("GET", path, { signal: options.signal });
-  async function refresh({ layers }) {
-    const prefixes = layers.flat().map(bytesOf);
+  async function refresh(views) {
+    const prefixes = views.flatMap(({ layers }) => layers).map(bytesOf);
     const isRelevant = ({ changes }) => changes.some((change) => prefixes.some((prefix) => startsWith(bytesField(change, "key"), prefix)));
     const listed = prefixes.length ? (await read(ALL_ROLLOUTS)).rollouts : [];
     // That list omits the instances, the values, and some keys of a large rollout.
@@ -84,7 +100,7 @@ function rolloutsPart(options) {
   return { element: h("div.service-rollouts", {}, cards.element, rolledBack.element), refresh };
 }
 
-/** Show the files or the merged configuration, and the recent changes for one of the lists of layers that the instances report. */
+/** Show the files or the merged configuration, and the recent changes for one of the service's lists of layers. */
 function configurationPart(name, { signal, onChoice }) {
   const select = h("select", { on: { change: onChoice } });
   const choice = h("label", { hidden: true }, "The instances read different prefixes", select);
@@ -92,20 +108,21 @@ function configurationPart(name, { signal, onChoice }) {
   const [merged, history] = [h("div", {}, loading()), h("div")];
   let changes = null;
 
-  async function refresh({ layers: lists, file_layers: fileLists = [], more }) {
-    const option = (layers) => h("option", { value: JSON.stringify(layers), selected: JSON.stringify(layers) === select.value }, printable(layers.join(" + ")));
-    fillOnChange(select, lists.sort(), () => lists.map(option));
-    choice.hidden = lists.length < 2;
+  async function refresh(views, more) {
+    const option = ({ layers, isDefined }) =>
+      h("option", { value: JSON.stringify(layers), selected: JSON.stringify(layers) === select.value }, printable(layers.join(" + ")), isDefined ? " (as defined)" : "");
+    fillOnChange(select, views, () => views.map(option));
+    choice.hidden = views.length < 2;
     limited.hidden = !more;
     const layers = JSON.parse(select.value || "[]");
     const readable = layers.map(bytesOf).filter((prefix) => canAccessSome("read", prefix));
     fillOnChange(history, layers, () => {
-      changes = recentChanges(readable, signal);
+      changes = recentChanges(readable, signal, undoAction);
       const links = readable.map((prefix) => h("a", { href: link("changes", prefix) }, `History of ${printable(prefix) || "all keys"}`));
       return readable.length ? section("Recent changes", changes.element, h("div.buttons.histories", {}, links)) : null;
     });
     await changes.refresh();
-    const view = fileLists.some((each) => JSON.stringify(each) === select.value) ? layerFiles : origins;
+    const view = views[select.selectedIndex]?.isFiles ? layerFiles : origins;
     // Merging is the costly call, so it is repeated only after a change.
     fillOnChange(merged, [layers, view.name, changes.newest()], () => configurationView(name, layers, view, signal));
   }
@@ -128,7 +145,7 @@ function configurationView(name, layers, view, signal) {
 
 function howToLink(name) {
   return emptyState(
-    h("p", {}, h("strong", {}, "Unknown. "), "No instance of this service reports configuration that you may read. To link it, start the program with:"),
+    h("p", {}, h("strong", {}, "Unknown. "), "No instance of this service reports configuration that you may read. To link it, define the service, or start the program with:"),
     h("pre", {}, `kvstore run --prefix PREFIX --service ${shell(name)} --address HOST:PORT -- PROGRAM`),
     h("p", {}, "With kvstore render, db.settings or a REST report, set the service option to SERVICE/INSTANCE. If you know the prefixes, ", h("a", { href: link("explain") }, "explain them"), "."),
   );

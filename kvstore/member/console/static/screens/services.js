@@ -1,6 +1,7 @@
-// The Services screen: all services that the user may read, the worst first.
+// The Services screen: all services that the user may read, the worst first. Those that are only defined come last.
 
 import { bytesOf, printable } from "../lib/bytes.js";
+import { DEFINITIONS } from "../lib/definitions.js";
 import { fill, fillOnChange, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { SERVICES } from "../lib/instances.js";
@@ -13,16 +14,21 @@ import { poll } from "../parts/poll.js";
 import { canAccessSome } from "../parts/prefix.js";
 import { emptyState, lamp, noWrap, table } from "../parts/table.js";
 import { TRAFFIC_COLUMNS, trafficCells } from "../parts/traffic.js";
+import { mayOpen } from "../screens.js";
 import { openService } from "./service.js";
+import { openForm } from "./service_form.js";
 
 export const styles = ["parts/rows.css", "parts/table.css", "screens/instances.css", "screens/service.css"];
 
 const SHOWN = 200;
 const POLL_MS = 3000;
 
+const mayAdd = () => canAccessSome("write", bytesOf(DEFINITIONS));
+
 export async function open(context) {
-  if (context.route.key.length) await openService(context);
-  else if (canAccessSome("read", bytesOf(SERVICES))) await openList(context);
+  if (context.route.query.has("do") && mayAdd()) await openForm(context);
+  else if (context.route.key.length) await openService(context);
+  else if (mayOpen("services")) await openList(context);
   else fill(context.view, denied("read", bytesOf(SERVICES), { isPrefix: true }));
 }
 
@@ -35,7 +41,7 @@ async function openList({ view, signal, shortcut }) {
 
   function show() {
     if (!listing) return;
-    const { services } = listing;
+    const services = [...listing.services, ...listing.defined];
     const matching = services.filter(({ service }) => service.includes(filter.value));
     rows.show(matching.slice(0, SHOWN).map(serviceRow));
     const all = plural(services.length, "service") + (listing.is_restricted ? " that you may read" : "");
@@ -53,8 +59,9 @@ async function openList({ view, signal, shortcut }) {
     show();
   });
   shortcut("i", "find a service", () => filter.focus());
+  const add = mayAdd() ? h("a.button", { href: link("services", undefined, { do: "add" }) }, "Add a service") : null;
   const snippets = { curl: curl("GET", "/v1/service-summaries"), kvstore: command("service list", []) };
-  fill(view, h("div.toolbar", {}, h("label", {}, "Find ", filter), summary, poller.element, h("div.end", {}, copyAs(snippets))), rows.element, further);
+  fill(view, h("div.toolbar", {}, h("label", {}, "Find ", filter), summary, poller.element, h("div.end", {}, add, copyAs(snippets))), rows.element, further);
   await poller.refresh();
 }
 
@@ -73,7 +80,7 @@ function serviceRow(summary) {
 
 function none() {
   return emptyState(
-    h("p", {}, "No services are registered. To register any program for as long as it runs:"),
+    h("p", {}, "There are no services yet. ", mayAdd() ? "Add one to give it a configuration. " : "", "To register any program for as long as it runs:"),
     h("pre", {}, command("service register", ["--name=web", "--address=127.0.0.1:9000"], "python3", "-m", "http.server", "9000")),
   );
 }
