@@ -1,6 +1,6 @@
 """A source's plan, with what the engine needs to check and commit it."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from kvstore import types as t
@@ -35,6 +35,7 @@ class Draft(NamedTuple):
         is_past: Whether it returns all keys of its prefix to an earlier state.
         may_empty: Whether it may delete every key.
         retires: Whether it removes a folder, which keeps a mark only if a service requires it.
+        secret_prefixes: The prefixes that must get a secret policy before any key is written.
     """
 
     plan: Plan
@@ -56,6 +57,7 @@ class Draft(NamedTuple):
     retires: bool = False
     depends_on: Collection[bytes] | None = None
     related_to: Collection[bytes] | None = None
+    secret_prefixes: Sequence[bytes] = ()
 
     def batch(self) -> t.BatchRequest:
         """Return the transaction that makes all changes, unless the keys have changed."""

@@ -20,6 +20,7 @@ from kvstore.changes.host import Host
 from kvstore.changes.plan import Plan
 from kvstore.changes.send import send_batch
 from kvstore.changes.sources.choice import plan_source, resolved
+from kvstore.changes.sources.moved_secrets import set_policies
 from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
@@ -192,7 +193,13 @@ async def _check(
         exemptions = {**UNDECIDED, **exemptions}
     writes = KeyChanges.of_plan(draft.plan.value_changes)
     change = Change(host, request, writes, draft.batch(), draft, exemptions)
-    findings = await run_checks(change)
+    # The member's checks know only the stored policies.
+    findings = [
+        each
+        for each in await run_checks(change)
+        if each.kind != NoticeKind.UNMASKS_SECRET
+        or not each.key.startswith(tuple(draft.secret_prefixes))
+    ]
     response.transactions = len(change.transactions)
     # A caller that writes the plan itself learns from these that it needs the engine.
     response.hints = list(change.retyped)
@@ -202,9 +209,12 @@ async def _check(
 
 
 async def _commit(change: Change, response: t.ChangeResponse) -> bool:
-    """Write or roll out a checked plan. Return False if its keys have changed since."""
+    """Write or roll out a checked plan. Return False if it must be planned again."""
     host, request, draft = change.host, change.request, change.planned
     plan, batches = draft.plan, change.transactions
+    if draft.secret_prefixes and not request.dry_run:
+        await set_policies(host.send, draft.secret_prefixes)
+        return False
     if request.rollout is not None:
         await _roll_out(host, plan, request.rollout, response, dry_run=request.dry_run)
         return True

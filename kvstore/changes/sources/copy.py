@@ -11,6 +11,7 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing, version_of
 from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.sources.moved_secrets import plan_policies, policy_notice
 from kvstore.client import prefix_end
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.hints import Hint
@@ -49,6 +50,11 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     names = {key: _renamed(key, source, target) for key in sources.items}
     listed = {key: names[key] for key, it in sources.items.items() if not is_marker(key, it.value)}
     policies = await Policies.for_keys(host.send, [source, target])
+    new_policies: list[t.Policy] = []
+    if copy.move and copy.is_folder and not request.unmask:
+        bystanders = targets.items.keys() - names.values()
+        new_policies = await plan_policies(host.send, policies, source, target, bystanders)
+        policies = Policies([*policies, *new_policies])
     _check(listed, targets, policies, request)
 
     changes = _writes(names, sources, targets)
@@ -60,6 +66,8 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     leases = {names[key]: item.lease for key, item in sources.items.items() if item.lease}
     losses = policies.rename_warnings(listed.items())
     notices = [t.Notice.warning(t.NoticeKind.LOST_RULE, each) for each in losses]
+    if secret_prefixes := [each.prefix for each in new_policies]:
+        notices.append(policy_notice(secret_prefixes))
     if copy.move:
         changes += removals
     elif leases:
@@ -78,6 +86,7 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
         exemptions=BESIDE_ROLLOUTS,
         too_large=_too_large,
         retires=copy.is_folder,
+        secret_prefixes=secret_prefixes,
     )
 
 

@@ -56,7 +56,8 @@ def mv(client: Client, **options: Any) -> None:
     """Rename a key, or the keys under a prefix.
 
     All keys move in one revision, with their types and leases. History, policies and permissions
-    stay with the old names. A single key keeps its name if TARGET ends with a slash.
+    stay with the old names, but a folder's secret policies are also set on the new one. A single
+    key keeps its name if TARGET ends with a slash.
     """
     _copy(client, options, move=True)
 

@@ -202,8 +202,8 @@ class MemberHost:
 
     async def _write(self, method: str, request: t.Record) -> Any:
         write, reads = partial(self._forward, method, request), self._caller.reads
-        if isinstance(request, t.RolloutStartRequest):
-            # A rollout is checked again when it commits.
+        if isinstance(request, t.RolloutStartRequest | t.PolicyChangeRequest):
+            # A rollout is checked again when it commits, and a new plan follows a new policy.
             self._caller, reads = replace(self._caller, reads=None), None
         if reads is None:
             return await write()

@@ -7,6 +7,8 @@ import pytest
 from kvstore import types as t
 from kvstore.changes import planned
 from kvstore.changes.send import send_batch
+from kvstore.client import Client
+from kvstore.errors import Code, KvError
 from kvstore.types import calls
 from tests.kvstore.cli.support import set_policy
 
@@ -79,13 +81,45 @@ def test_prefix_with_a_required_key_can_be_renamed(run, db):
     assert run("mv", "--prefix", "app/", "new/")[0] == 0
 
 
-@pytest.mark.parametrize("command", ["cp", "mv"])
-def test_secret_leaves_its_policy_only_on_request(run, db, command):
-    set_policy(db, secret=True)
+@pytest.mark.parametrize(("command", "secret"), [("cp", b"app/"), ("mv", b"ap")])
+def test_secret_leaves_its_policy_only_on_request(run, db, command, secret):
+    set_policy(db, secret, secret=True)
     assert run(command, "app/port", "app/listen")[0] == 0
     assert "would not be secret" in run(command, "--prefix", "app/", "new/")[2]
     assert run(command, "--prefix", "app/", "new/", "--unmask")[0] == 0
     assert stored(db)["new/listen"] == "80"
+
+
+def secret_prefixes(db):
+    return [each.prefix for each in Client.of(db.transport).policy_list().policies if each.secret]
+
+
+def test_renamed_folder_gets_its_secret_policies_before_its_keys(run, db, monkeypatch):
+    for prefix in (b"app/port", b"app/x.io/", b"apple"):
+        set_policy(db, prefix, secret=True)
+    old, before = secret_prefixes(db), stored(db)
+    assert "set on new/port" in run("mv", "--prefix", "app/", "new/", "--dry-run")[2]
+    assert secret_prefixes(db) == old
+
+    async def fail(_send, _batch):
+        raise KvError(Code.RESOURCE_EXHAUSTED, "no space")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(planned, "send_batch", fail)
+        assert "no space" in run("mv", "--prefix", "app/", "new/")[2]
+    assert secret_prefixes(db) == [*old, b"new/port", b"new/x.io/"]
+    assert stored(db) == before
+    assert run("mv", "--prefix", "app/", "new/")[0] == 0
+    assert secret_prefixes(db) == [*old, b"new/port", b"new/x.io/"]
+    assert (stored(db)["new/port"], db.get("app/port")) == ("80", None)
+
+
+def test_rename_sets_no_policy_that_masks_other_keys_or_is_not_wanted(run, db):
+    set_policy(db, b"app/", secret=True)
+    db.put("new/public", "1")
+    assert "would not be secret" in run("mv", "--prefix", "app/", "new/")[2]
+    assert run("mv", "--prefix", "app/", "plain/", "--unmask")[0] == 0
+    assert secret_prefixes(db) == [b"app/"]
 
 
 def test_lease_is_moved_but_not_copied(run, db):
