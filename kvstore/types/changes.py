@@ -149,7 +149,8 @@ class ChangeRequest(Record):
     """Plan, check and commit one change. Exactly one of the six sources is set.
 
     Attributes:
-        prefix: The prefix to change, or the source of a copy.
+        prefix: The prefix to change, the source of a copy, or the prefix from which the keys that
+            a batch deletes were selected.
         batch: Writes that name their keys. They are checked, and then made as they are.
         all_keys: The empty prefix means all keys. Otherwise, a prune, revert or copy rejects it.
         prune: Delete the keys that ``keys`` lacks, or more than half of them for ``document``.
@@ -168,6 +169,8 @@ class ChangeRequest(Record):
         merge_base: The revision at which a document's text was read. Unless ``if_match`` holds,
             merge the edit by key with the changes since. A conflict needs ``planned``.
         for_console: A rejection has only its cause, and a dry run checks a batch's permissions.
+        drops_overrides: For a ``whole`` document with ``keep``, delete the keys that override the
+            values that it changes, unless they are secret.
     """
 
     prefix: bytes = b""
@@ -193,6 +196,7 @@ class ChangeRequest(Record):
     unmask: bool = False
     for_console: bool = False
     promote: PromoteSource | None = None
+    drops_overrides: bool = False
 
     @property
     def is_read_only(self) -> bool:

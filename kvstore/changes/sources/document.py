@@ -20,6 +20,7 @@ from kvstore.changes.tags import check_tags, has_read, none_created, state_tag
 from kvstore.documents.editing.body import Body, parse_body, source_of
 from kvstore.documents.editing.request import requested_document
 from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys
+from kvstore.documents.editing.whole_file import override_deletions
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.parsing.leaves import format_of_value
 from kvstore.documents.parsing.nested import FormatError
@@ -155,6 +156,9 @@ def plan_write(
     removed = _removed_names(request, body, prefix, managed)
     source = source_of(prefix, leaves, notes)._replace(quoted=quoted, removed=removed)
     result = plan_changes(source, managed, policies, options)
+    if request.drops_overrides and write.whole and write.keep:
+        deletions = override_deletions(write, body, managed, policies)
+        result = result._replace(changes=[*result.changes, *deletions])
     if base is not None:
         result = merged(prefix, result, base, listing)
     if result.is_emptying:

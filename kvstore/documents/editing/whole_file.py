@@ -10,8 +10,11 @@ from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.placeholders import is_placeholder
-from kvstore.documents.planning.listing import KeyPolicies, Listing
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
 from kvstore.documents.planning.unchanged import is_file
+from kvstore.documents.properties import list_name
+from kvstore.documents.type_markers import subject_of
 from kvstore.documents.whole_file import whole_file_problem
 from kvstore.util.quoting import escape_bytes
 
@@ -27,7 +30,8 @@ def whole_file_leaves(
     _check_whole(request.document)
     prefix = request.prefix
     is_secret_file = policies.is_secret(prefix)
-    stored_values = _stored_values(request, listing)
+    # Such as a placeholder that a secret key overrides.
+    stored_values = {leaf.name: leaf.value for leaf in _stored_file(request, listing)}
     for leaf in body.leaves:
         # A file must satisfy its schema alone, so a required secret needs an empty placeholder.
         if not leaf.value or stored_values.get(leaf.name) == leaf.value:
@@ -41,6 +45,32 @@ def whole_file_leaves(
             problem = f"{escape_bytes(key)} is masked, but a file is stored as it is"
             raise FormatError(f"{problem}; send the real value", leaf.line)
     return [Leaf((b"",), request.document, NO_HINT)]
+
+
+def override_deletions(
+    request: t.ConfigApplyRequest, body: Body, listing: Listing, policies: KeyPolicies
+) -> list[PlannedChange]:
+    """Delete the keys that would hide a file's changes from its readers, except secrets."""
+    old, new = (
+        {(leaf.path, leaf.value, leaf.hint.kind): leaf for leaf in file if not leaf.is_empty_object}
+        for file in (_stored_file(request, listing), body.leaves)
+    )
+    edited = [old.get(each) or new[each] for each in old.keys() ^ new.keys()]
+    names = {leaf.dotted_name for leaf in edited}
+    parents = {leaf.path[:end] for leaf in edited for end in range(1, len(leaf.path))}
+    overriding = {
+        request.prefix + leaf.name
+        for leaf in stored_leaves(request.prefix, listing)
+        if leaf.name and not t.is_secret_value(policies, request.prefix + leaf.name, leaf.value)
+        # An object is merged with the file's section, whereas any other value replaces it.
+        if list_name(leaf.dotted_name) in names
+        or (leaf.path in parents and not (is_file(leaf) or leaf.value.startswith(b"{")))
+    }
+    return [
+        PlannedChange(key, item, None, None, listing.hints.get(key, ""))
+        for key, item in listing.items.items()
+        if subject_of(key, item.value) in overriding
+    ]
 
 
 def check_edited_files(prefix: bytes, leaves: Sequence[Leaf], listing: Listing) -> None:
@@ -64,9 +94,9 @@ def _check_whole(data: bytes) -> None:
         raise FormatError(f"the file cannot be stored whole: {problem}")
 
 
-def _stored_values(request: t.ConfigApplyRequest, listing: Listing) -> dict[bytes, bytes]:
-    """Return the values in the stored file, such as a placeholder that a secret key overrides."""
+def _stored_file(request: t.ConfigApplyRequest, listing: Listing) -> Sequence[Leaf]:
+    """Return the values in the stored file, if there is a readable one."""
     if (item := listing.items.get(request.prefix)) is not None:
         with suppress(FormatError):
-            return {leaf.name: leaf.value for leaf in parse_body(item.value, request.format).leaves}
-    return {}
+            return parse_body(item.value, request.format).leaves
+    return []

@@ -34,7 +34,7 @@ from kvstore.util.yaml_reader import (
     space_hint,
 )
 
-FIELDS: Final = frozenset({"prefix", "keys", "exact", "masked"})
+FIELDS: Final = frozenset({"prefix", "keys", "exact", "masked", "stamp"})
 HEADING: Final = "# Written by 'kvstore export'. 'kvstore diff' and 'kvstore apply' read it.\n"
 
 _BOOLEANS: Final = {"true": True, "false": False}
@@ -146,6 +146,8 @@ def _document(root: Node | None) -> Document:
             is_exact = _boolean("exact", value)
         elif name == b"masked":
             has_masks = _boolean("masked", value)
+        elif name == b"stamp":
+            continue  # ``Stamp.find`` reads it.
         elif name != b"keys":
             raise key.error(
                 "expected prefix, keys or exact: put keys under 'keys:', "

@@ -28,6 +28,7 @@ _STAMP: Final = re.compile(
     re.MULTILINE,
 )
 _STAMP_KEYS: Final = re.compile(r"^# stamp keys ([0-9A-Za-z+/]+)\s*$", re.MULTILINE)
+_STAMP_FIELD: Final = re.compile(r'"stamp"\s*:\s*("# stamp (?:[^"\\]++|\\.)*+")')
 _KEY_HASH_CHARACTERS: Final = 8
 
 
@@ -81,7 +82,9 @@ def digest(value: bytes | None) -> str:
 
 
 class Stamp(NamedTuple):
-    """The origin of an export to standard output, which it carries as a comment.
+    """The origin of an export that has no baseline, which it carries as a comment.
+
+    JSON has no comments, so there the same text is the value of the field ``stamp``.
 
     Attributes:
         id: Unique to the export. The versions that are applied from it record this as their commit.
@@ -95,10 +98,20 @@ class Stamp(NamedTuple):
     key_hashes: frozenset[str] = frozenset()
 
     @classmethod
+    def new(
+        cls, token: str, prefix: bytes, revision: int, cluster_id: int, names: Iterable[bytes]
+    ) -> Stamp:
+        """Return the stamp of a new export, given a random token. Names are without the prefix."""
+        hashes = frozenset(key_hash(prefix + name) for name in names)
+        return cls(STAMP_ID + token, prefix, revision, cluster_id, hashes)
+
+    @classmethod
     def find(cls, content: bytes | str) -> Stamp | None:
         """Return the stamp in a file, if the file is text and has one."""
         with suppress(ConfigError, ValueError):
             text = content if isinstance(content, str) else decode_text(content, "the file")
+            if text.lstrip().startswith("{") and (field := _STAMP_FIELD.search(text)):
+                text = json.loads(field[1])
             if match := _STAMP.search(text):
                 prefix = json.loads(match[2]).encode(errors="surrogateescape")
                 listed = _STAMP_KEYS.search(text)

@@ -19,6 +19,7 @@ from kvstore.member.api.rest.request import bad_request
 from kvstore.member.console.static_files import GUARDS
 lazy from kvstore.documents.lookalikes import apparent_type
 lazy from kvstore.documents.parsing.key_file import Document, write_document
+lazy from kvstore.documents.parsing.placeholders import placeholder_problem
 lazy from kvstore.documents.parsing.reader import (
     FORMATS,
     FileSyntaxError,
@@ -29,6 +30,7 @@ lazy from kvstore.documents.planning.baseline import Stamp
 lazy from kvstore.member.console.consumer_keys import KEY_RULES
 lazy from kvstore.member.console.folder_rules import RULES
 lazy from kvstore.member.console.route_form import ROUTE_RULES
+lazy from kvstore.util.text_encoding import TextError, decode_text
 
 PENDING_MAX: Final = 4
 """Maximum number of conversions that are running or queued."""
@@ -70,13 +72,14 @@ class Converter:
     ) -> HttpResponse:
         """Return the keys of a file in any format that ``kvstore apply`` reads.
 
-        If the user must choose a profile, the result has only ``problem`` and ``profiles``.
+        If the user must choose a profile, the result has only ``problem`` and ``profiles``. If the
+        file is not in the given encoding, it has ``problem`` and ``needs_encoding``.
 
         Args:
             body: The file's content.
             name: Its name, which selects the format and appears in error messages.
-            query: Optionally its ``format`` and ``profile``, the target ``prefix``, and a
-                ``default_prefix`` for a file that does not name its own.
+            query: Optionally its ``format``, ``profile`` and ``encoding``, the target ``prefix``,
+                and a ``default_prefix`` for a file that does not name its own.
 
         Raises:
             KvError: The file is invalid, or too many conversions are pending.
@@ -121,6 +124,13 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         query[field].encode("utf-8", "surrogateescape") if field in query else None
         for field in ("prefix", "default_prefix")
     )
+    # No encoding helps with a placeholder, such as an encrypted file.
+    if not placeholder_problem(body):
+        try:
+            text = decode_text(body, name, query.get("encoding") or "utf-8")
+        except TextError as error:
+            return msgspec.json.encode({"problem": str(error), "needs_encoding": True})
+        body = text.encode()
     read = partial(read_file, body, name, file_format=file_format, profile=query.get("profile", ""))
     try:
         file = read(prefix=prefix)

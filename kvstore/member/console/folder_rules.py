@@ -1,9 +1,10 @@
-"""The rules of ``kvstore apply`` and ``kvstore export`` for folders, applied for the console.
+"""The rules of ``kvstore apply`` and ``kvstore export`` for files, applied for the console.
 
 The page reads and packs the files, and sends their names and contents here, mostly in batches.
 Names exclude the prefix, and bytes are base64.
 """
 
+import secrets
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from kvstore.changes.folders.layout import paths_of
 from kvstore.documents.hints import Hint
 from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.documents.planning import safeguards
+from kvstore.documents.planning.baseline import Stamp
 from kvstore.documents.planning.safeguards import SkippedFile
 from kvstore.documents.type_markers import markers_for
 
@@ -21,6 +23,13 @@ from kvstore.documents.type_markers import markers_for
 class _Folder(msgspec.Struct):
     files: dict[str, bytes]
     exact: bool
+
+
+class _Export(msgspec.Struct):
+    prefix: bytes
+    revision: int
+    cluster_id: str
+    names: list[bytes]
 
 
 def _paths(names: list[bytes]) -> list[str | None]:
@@ -49,11 +58,19 @@ def _markers(hints: list[tuple[bytes, str]]) -> list[bytes]:
     return markers_for({name: Hint.decode(hint) for name, hint in hints})
 
 
+def _stamp(export: _Export) -> str:
+    """Return the lines with which an import detects the changes that were made after an export."""
+    token, cluster_id = secrets.token_hex(8), int(export.cluster_id, 16)
+    stamp = Stamp.new(token, export.prefix, export.revision, cluster_id, export.names)
+    return stamp.comment().decode()
+
+
 RULES: Final[dict[str, tuple[Any, Callable[[Any], object]]]] = {
     "paths": (list[bytes], _paths),
     "suffixes": (list[bytes], lambda values: list(map(tree.suffix_for, values))),
     "skipped": (list[str], _skipped),
     "keys": (_Folder, _keys),
     "markers": (list[tuple[bytes, str]], _markers),
+    "stamp": (_Export, _stamp),
 }
 """The request type and function of each ``/ui/convert/NAME``."""

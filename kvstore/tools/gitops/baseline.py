@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from kvstore.client import Client, Store
-from kvstore.documents.planning.baseline import STAMP_ID, Baseline, Stamp, digest, key_hash
+from kvstore.documents.planning.baseline import Baseline, Stamp, digest
 from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.directory import KeyFolder
@@ -62,8 +62,7 @@ def baseline_of(
 def new_stamp(store: Store, prefix: bytes, revision: int, names: Iterable[bytes]) -> Stamp:
     """Return the stamp of a new export to standard output. Names are without the prefix."""
     cluster_id = read_header(store, prefix).cluster_id
-    hashes = frozenset(key_hash(prefix + name) for name in names)
-    return Stamp(STAMP_ID + secrets.token_hex(8), prefix, revision, cluster_id, hashes)
+    return Stamp.new(secrets.token_hex(8), prefix, revision, cluster_id, names)
 
 
 def read_baseline(location: Path) -> Baseline | None:

@@ -166,10 +166,11 @@ def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> So
     except GitError as error:
         if not isinstance(error, NoHistoryError) and snapshot.work_tree.is_in_repository():
             return keys._replace(history=None, history_error=str(error))
-    if (
-        isinstance(snapshot.content, bytes)
-        and not snapshot.work_tree.is_in_unreadable_repository()
-        and (stamp := Stamp.find(to_utf8(snapshot.content, snapshot.label, options.encoding)))
+    # In a folder, only the console writes a stamp, and 'kvstore export' removes it.
+    content = snapshot.content
+    stamped = content if isinstance(content, bytes) else content.files.get(SETTINGS, b"")
+    if not snapshot.work_tree.is_in_unreadable_repository() and (
+        stamp := Stamp.find(to_utf8(stamped, snapshot.label, options.encoding))
     ):
         # A baseline describes an earlier export to this path.
         return keys._replace(stamp=stamp, commit=stamp.id, baseline=None)

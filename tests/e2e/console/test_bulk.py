@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import FilePayload, Locator, Page, expect
 
-from kvstore.changes.folders.tree import files_of, is_key_file, read_tree
+from kvstore.changes.folders.tree import SETTINGS, files_of, is_key_file, read_tree
 from kvstore.client import Store, op
 from kvstore.documents.parsing.key_file import Document, read_document, write_document
 from kvstore.member.console.paths import FILE_BYTES_MAX
@@ -199,11 +199,17 @@ def test_change_that_breaks_a_reader_needs_force(page: Page, db: Store) -> None:
     assert values(db, "bulk/read/") == {b"db": b"scalar", b"db/port": b"1"}
 
 
+def without_stamp(export: bytes) -> bytes:
+    text, stamp, _ = export.partition(b"# stamp keys ")
+    assert stamp
+    return text
+
+
 def test_exports_match_the_cli(page: Page, db: Store) -> None:
     put_all(db, "bulk/", UNUSUAL)
     document = Document(b"bulk/", UNUSUAL)
     open_action(page, "export")
-    assert export_as(page, "yaml").decode() == write_document(document).decode()
+    assert without_stamp(export_as(page, "yaml")) == write_document(document)
     with zipfile.ZipFile(io.BytesIO(export_as(page, "zip"))) as archive:
         assert archive.testzip() is None
         zipped = {name: archive.read(name) for name in archive.namelist()}
@@ -213,6 +219,8 @@ def test_exports_match_the_cli(page: Page, db: Store) -> None:
             for member in archive_of_tar
             if (file := archive_of_tar.extractfile(member))
         }
+    for files in (zipped, tarred):
+        files[SETTINGS] = without_stamp(files[SETTINGS])
     assert zipped == tarred
     assert zipped.pop(".gitattributes")
     assert zipped == files_of(document)
@@ -239,7 +247,9 @@ def test_export_round_trips(page: Page, db: Store, form: str, tmp_path: Path) ->
     open_action(page, "import")
     page.get_by_label("Choose files").set_input_files(file)
     expect(page.get_by_text("1 key is unchanged.")).to_be_visible()
-    confirm_action(page, f"Import {len(UNUSUAL) - 1} keys")
+    page.get_by_role("button", name=f"Import {len(UNUSUAL) - 1} keys…").click()
+    page.get_by_label("Force this change").check()
+    page.get_by_role("dialog").get_by_role("button").first.click()
     expect(page.get_by_text(f"Done: {len(UNUSUAL) - 1} keys")).to_be_visible()
     assert values(db, "bulk/") == {**UNUSUAL, b"other": b"stays"}
 
@@ -313,7 +323,7 @@ def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
         db.put(b"bulk/" + name, value)
     open_action(page, "export")
     exported = export_as(page, "yaml")
-    assert exported == write_document(Document(b"bulk/", large))
+    assert without_stamp(exported) == write_document(Document(b"bulk/", large))
     db.delete(b"bulk/0")
     open_action(page, "import")
     # Pass paths: Playwright decodes a payload byte by byte in the page, which takes many seconds.

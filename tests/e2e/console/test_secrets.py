@@ -11,7 +11,7 @@ from kvstore.client import Store, connect
 from kvstore.types import Policy
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
-from tests.e2e.console.bulk import confirm_action, values
+from tests.e2e.console.bulk import values
 from tests.e2e.console.conftest import OpenPage, choose_file, go
 from tests.e2e.console.support import faults
 
@@ -187,7 +187,9 @@ def test_masked_export_keeps_secrets_on_import(
     kept = "keeping the stored secrets app/secret/nested/key, app/secret/password"
     expect(page.get_by_text(kept)).to_be_visible()
     page.get_by_label("Delete other keys").check()
-    confirm_action(page, "Delete 1 key")
+    page.get_by_role("button", name="Delete 1 key…").click()
+    page.get_by_label("Force this change").check()  # The key is newer than the export.
+    page.get_by_role("dialog").get_by_role("button").first.click()
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "app/") == STORED
     # The file declares its masks, so they are also skipped where no policy applies.

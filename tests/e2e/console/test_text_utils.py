@@ -16,6 +16,11 @@ MERGE = """async (cases) => {
         return parts.flatMap(({ result }) => result).join("\\n");
     });
 }"""
+BOTH = """async (cases) => {
+    const { merge } = await import("./parts/merge.js");
+    const lines = ({ result, both }) => result ?? both;
+    return cases.map((strings) => merge(...strings).flatMap(lines).join("\\n"));
+}"""
 DIFFERENCES = """async (cases) => {
     const { showDiff } = await import("./parts/diff.js");
     return cases.map((strings) => {
@@ -57,6 +62,15 @@ def test_merge_diff_line_endings_and_format_detection(page: Page) -> None:
         ("a", "a\nb", "a\nc"): None,
     }
     assert page.evaluate(MERGE, [list(case) for case in merged]) == list(merged.values())
+
+    both = {
+        ("a\nb\nc", "A\nb\nC", "a\nB\nc"): "A\nB\nC",
+        ("a\nb\nc", "b\nc", "a\nB\nc"): "B\nc",
+        ("a\nb", "a\nB", "a\nx\nb"): "a\nx\nB",
+        ("a\nb", "A\nb", "a\nx\nb"): "A\nx\nb",
+        ("a", "a\nb\n", "a\nc\n"): "a\nc\nb\n",
+    }
+    assert page.evaluate(BOTH, [list(case) for case in both]) == list(both.values())
 
     rng = random.Random(1)
     cases: list[list[str]] = []

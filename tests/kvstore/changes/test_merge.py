@@ -89,3 +89,28 @@ def test_compacted_base_matters_only_if_the_document_has_changed(db):
     run_change(db.transport, request)
     with pytest.raises(RejectedError, match="was compacted; read it again"):
         run_change(db.transport, request)
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "edited", "is_deleted"),
+    [
+        ("db/port", "5", "db: {port: 2}\nhosts: [a]", True),
+        ("db.port", "5", "db: {port: 2}\nhosts: [a]", True),
+        ("db/port", "5", "hosts: [a]", True),
+        ("db", "off", "db: {port: 2}\nhosts: [a]", True),
+        ("hosts[0]", "c", "db: {port: 1}\nhosts: [b]", True),
+        ("db/port", "5", "db: {port: 1}\nhosts: [b]", False),
+        ("db/user", "ann", "db: {port: 2}\nhosts: [a]", False),
+        ("db", '{"user": "ann"}', "db: {port: 2}\nhosts: [a]", False),
+        ("token", "old", "db: {port: 1}\nhosts: [a]", False),
+    ],
+)
+def test_edit_of_a_whole_file_deletes_only_the_overrides_of_its_changes(
+    db, key, value, edited, is_deleted
+):
+    db.put("shop/", "db: {port: 1}\nhosts: [a]\ntoken: ''")
+    db.put(f"shop/{key}", value)
+    source = t.DocumentSource(edited.encode(), "yaml", whole=True, keep=True)
+    run_change(db.transport, t.ChangeRequest(b"shop/", source, drops_overrides=True))
+    assert db.get("shop/").text == edited
+    assert (db.get(f"shop/{key}") is None) == is_deleted

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from tests.rules.changes.site import RejectedError
 from tests.rules.changes.table import Done, Rejected, Rule, rows
 
 LATIN_1 = "# Größen\ncity=Köln\n".encode("latin-1")
@@ -19,15 +20,28 @@ def apply(site, content, encoding):
     return site.cli(f"apply --yes --prefix shop/ shop.properties --encoding={encoding}")
 
 
+def import_in_console(site, content, encoding):
+    query = f"name=shop.properties&prefix=shop/&encoding={encoding}"
+    parsed = site.console("POST", f"/ui/convert/parse?{query}", content)
+    if parsed.get("needs_encoding"):
+        raise RejectedError(parsed["problem"])
+    keys = {"keys": [{"name": key, "value": value} for key, value in parsed["keys"]]}
+    return site.console("POST", "/ui/change", {"prefix": parsed["prefix"], "keys": keys})
+
+
 ENCODING = Rule(
     name="declared encoding",
     given={},
-    ways={"rest": lambda site, it: upload(site, *it), "cli": lambda site, it: apply(site, *it)},
-    absent={"console": "its import has no such field", "python": "the caller decodes the file"},
+    ways={
+        "rest": lambda site, it: upload(site, *it),
+        "cli": lambda site, it: apply(site, *it),
+        "console": lambda site, it: import_in_console(site, *it),
+    },
+    absent={"python": "the caller decodes the file"},
     outcomes=[
         Done("declared", (LATIN_1, "ISO-8859-1"), CITY),
         Done("byte order mark", ("city=Köln\n".encode("utf-16"), "ISO-8859-1"), CITY),
-        Rejected("undeclared", (LATIN_1, ""), "line 1 is not UTF-8.*--encoding"),
+        Rejected("undeclared", (LATIN_1, ""), "line 1 is not UTF-8.*(--encoding|as UTF-8$)"),
         Rejected("unknown", (LATIN_1, "latin-99"), "unknown encoding 'latin-99'"),
         Rejected("wrong", (b"a=1\nb=\x81\n", "windows-1252"), "line 2 is not CP1252"),
     ],

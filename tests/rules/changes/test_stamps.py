@@ -1,5 +1,6 @@
 """An export to standard output does not undo later changes, however it is sent back."""
 
+import json
 import re
 from pathlib import Path
 from unittest import mock
@@ -229,6 +230,22 @@ def test_apply_ignores_the_stamp_in_git_even_without_the_command(
     monkeypatch.setenv("PATH", "")
     send("bonjour", "repository/shop")
     assert site.contents() == STORED | GREETED
+
+
+@pytest.mark.parametrize("source", ["shop.json", "shop"])
+def test_apply_reads_the_stamp_of_a_console_export(site, exported, source):
+    cluster = site.console("GET", "/ui/session")["cluster_id"]
+    origin = {"prefix": "c2hvcC8=", "revision": site.db.put("other", "1"), "cluster_id": cluster}
+    stamp = site.console("POST", "/ui/convert/stamp", origin | {"names": []})
+    file = {"prefix": "shop/", "stamp": stamp, "keys": {"pool": "medium"}}
+    Path("shop.json").write_text(json.dumps(file))
+    Path("shop").mkdir()
+    Path("shop/.kvstore.yaml").write_text(f"prefix: shop/\n{stamp}")
+    Path("shop/pool").write_text("medium")
+    site.cli(f"apply --yes {source}")
+    site.db.put("shop/pool", "large")
+    with pytest.raises(RejectedError, match="shop/pool was changed after the export"):
+        site.cli(f"apply --yes {source}")
 
 
 def test_stamp_does_not_apply_to_another_prefix_or_to_the_past(site, exported):

@@ -16,10 +16,10 @@
 import { bytesOf } from "./lib/bytes.js";
 import { fill, h, loading } from "./lib/dom.js";
 import { untilReplaced } from "./lib/heartbeat.js";
-import { call, cluster, fetchJson, login, sleep } from "./lib/http.js";
+import { cluster, fetchJson, login, sleep } from "./lib/http.js";
 import { watchPermissions } from "./lib/permission_watch.js";
 import { currentRoute, link, navigate } from "./lib/router.js";
-import { readSession, session, touchSession } from "./lib/session.js";
+import { endSession, isLoggingOut, readSession, session, touchSession } from "./lib/session.js";
 import { toggleTheme } from "./lib/theme.js";
 import { denied } from "./parts/denied.js";
 import { confirm } from "./parts/dialog.js";
@@ -95,9 +95,21 @@ function showNavigation(screen) {
   degraded.toggleAttribute("hidden", Boolean(SCREENS[screen]?.listsFindings));
 }
 
+/** Clear the page first, because the node may be down, and the user may walk away. */
 async function logOut() {
-  await call("DELETE", "/ui/session");
-  location.reload();
+  if (!(await mayLeave(opened?.hasChanges?.()))) return;
+  removeEventListener("hashchange", open);
+  login.renew = null;
+  opened?.end.abort(new DOMException("The user logged out", "AbortError"));
+  opened = null;
+  document.title = "kvstore";
+  const failure = h("div");
+  const pending = `The session ends as soon as ${session.current.member.name || "this node"} responds. If you close this page first, it ends when this browser opens the console again, or after 30 minutes of inactivity.`;
+  fill(document.body, h("main", {}, h("h1", {}, "Logging out"), h("p", { role: "status" }, pending), failure));
+  await attempt(failure, async () => {
+    await endSession();
+    location.reload();
+  });
 }
 
 let renewing = null;
@@ -280,6 +292,7 @@ function reportReload() {
 async function start() {
   const main = h("main", { id: "main" }, staleWarning(), tabs, degraded, heading, fill(view, loading()));
   fill(document.body, h("a.skip", { href: "#main", on: { click: skip } }, "Skip to content"), bar, navigation, main, notices);
+  if (isLoggingOut()) await endSession();
   const { authentication, user } = await readSession();
   if (isForCommand) {
     const { logInCommand } = await import("./parts/command_login.js");

@@ -24,12 +24,20 @@ def test_parse_and_render_round_trip():
     assert asyncio.run(Converter().render(keys)).body == text
 
 
-@pytest.mark.parametrize("body", [b"", b"\xff", b"prefix: [", b'{"prefix": "%", "keys": [[]]}'])
+@pytest.mark.parametrize(
+    "body", [b"", b"\0GITCRYPT\0\xff", b"prefix: [", b'{"prefix": "%", "keys": [[]]}']
+)
 def test_invalid_input_is_a_bad_request(body):
     for conversion in (Converter().parse(body, "a.yaml"), Converter().render(body)):
         with pytest.raises(KvError) as raised:
             asyncio.run(conversion)
         assert raised.value.code is Code.INVALID_ARGUMENT
+
+
+def test_undecodable_file_needs_an_encoding():
+    result = json.loads(asyncio.run(Converter().parse(b"\xff", "a.yaml")).body)
+    assert result["needs_encoding"]
+    assert result["problem"].startswith("a.yaml: line 1 is not UTF-8")
 
 
 def test_conversions_run_off_the_loop_and_are_bounded(monkeypatch):

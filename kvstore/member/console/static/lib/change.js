@@ -14,6 +14,7 @@ import { subjectOf } from "./type_markers.js";
  * @property {{value: Uint8Array, hint?: string, lease?: string} | null} after null deletes the key
  * @property {string} [change] the engine's word for it, such as "retyped"
  * @property {Uint8Array} [source] the key that it is copied or renamed from
+ * @property {boolean} [isOptIn] whether a preview selects it only if the user ticks its own checkbox
  * @property {Entry[]} [linked] the changes that are selected with it: its type markers, and the deletion of its source
  */
 
@@ -114,7 +115,7 @@ export const isRunning = () => running > 0 && "The change is still being written
  * Commit a request that has conditions, which make it safe to repeat after an unknown outcome.
  * @param {Message} request
  * @param {Message} options `force`; `unmask`, which the request may already have; `onWait` is called before each retry; for the others, see `call`
- * @returns {Promise<Message>} the response; `isRepeated` if an earlier attempt may have been applied
+ * @returns {Promise<Message>} the response; `isRepeated`, which an error has too, if an earlier attempt may have been applied
  */
 export async function commitChange(request, { force, unmask, onWait, ...options }) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
@@ -129,7 +130,7 @@ export async function commitChange(request, { force, unmask, onWait, ...options 
         if (!(error instanceof ApiError) || options.signal?.aborted) throw error;
         if (!UNKNOWN.includes(error.status) || Date.now() > until) {
           if (isRepeated) error.detail = `${error.detail ?? ""} An earlier attempt got no response, and may have been applied.`;
-          throw error;
+          throw Object.assign(error, { isRepeated });
         }
         onWait?.();
         await sleep(PAUSE_MS, options.signal);

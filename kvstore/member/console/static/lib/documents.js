@@ -32,5 +32,5 @@ export async function readEditable(prefix, format, signal) {
  */
 export function editRequest(prefix, { format, etag, revision, isWhole }, text, asWhole = isWhole) {
   const document = { document: toBase64(bytesOf(text)), format, whole: asWhole, stored: !asWhole, keep: isWhole };
-  return { prefix: toBase64(prefix), document, if_match: [etag], merge_base: isWhole ? undefined : revision };
+  return { prefix: toBase64(prefix), document, if_match: [etag], merge_base: isWhole ? undefined : revision, drops_overrides: isWhole };
 }

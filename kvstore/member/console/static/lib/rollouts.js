@@ -113,7 +113,12 @@ export function startRollout(prefix, entries, settings, { message, force, unmask
   return fetchJson("POST", rolloutsPath(prefix) + (force || unmask ? "?force" : ""), { json: { ...settings, changes }, message, signal });
 }
 
+/** The window event that fires when the user has acted on a rollout. */
+export const ACTED = "kvstore-rollout-action";
+
 /** Approve, abort or resume a rollout, and return its new state. */
-export function actOn(rollout, fields, signal) {
-  return fetchJson("PATCH", rolloutsPath(bytesField(rollout, "prefix")), { json: { id: rollout.id, ...fields }, signal });
+export async function actOn(rollout, fields, signal) {
+  const state = await fetchJson("PATCH", rolloutsPath(bytesField(rollout, "prefix")), { json: { id: rollout.id, ...fields }, signal });
+  dispatchEvent(new Event(ACTED));
+  return state;
 }

@@ -1,9 +1,12 @@
 // The current user and their permissions.
 
 import { bytesField, compare, equal, startsWith, textOf } from "./bytes.js";
-import { fetchJson } from "./http.js";
+import { call, fetchJson } from "./http.js";
 
 const USE_MS = 60000;
+const LOGOUT_TIMEOUT_MS = 5000;
+/** The local storage item of a logout that the node has not confirmed. Only the node can clear the session's cookie. */
+const LOGGING_OUT = "kvstore-logging-out";
 
 /** `current` is the response of GET /ui/session, or null before it arrives. `members` is the last known member list. */
 export const session = { current: null, members: [] };
@@ -11,6 +14,26 @@ export const session = { current: null, members: [] };
 export async function readSession() {
   session.current = await fetchJson("GET", "/ui/session");
   return session.current;
+}
+
+/** Use the local storage; undefined if the browser blocks it. */
+function withStorage(use) {
+  try {
+    return use(localStorage);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Check whether a page was closed or reloaded before the node confirmed its logout. */
+export const isLoggingOut = () => Boolean(withStorage((storage) => storage.getItem(LOGGING_OUT)));
+
+/** End the session, and retry until the node responds. */
+export async function endSession() {
+  withStorage((storage) => storage.setItem(LOGGING_OUT, "true"));
+  // Ending a session twice is harmless, so it is retried like a read.
+  await call("DELETE", "/ui/session", { reads: true, isLogin: true, timeoutMs: LOGOUT_TIMEOUT_MS });
+  withStorage((storage) => storage.removeItem(LOGGING_OUT));
 }
 
 let used = 0;

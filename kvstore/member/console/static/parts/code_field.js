@@ -50,6 +50,7 @@ const MARK = cm.Decoration.line({ class: "marked" });
 export class CodeField {
   element = h("div.code-field");
   #readOnly = new cm.Compartment();
+  #history = new cm.Compartment();
   #view;
 
   /**
@@ -68,7 +69,7 @@ export class CodeField {
       cm.highlightActiveLineGutter(),
       cm.highlightSpecialChars(),
       cm.highlightSelectionMatches(),
-      cm.history(),
+      this.#history.of(cm.history()),
       cm.indentOnInput(),
       cm.bracketMatching(),
       cm.search({ top: true }),
@@ -90,12 +91,14 @@ export class CodeField {
     return this.#view.state.doc.toString();
   }
 
+  /** Replace the text, and clear the undo history. The new text may have another person's change, which Ctrl+Z must not revert. */
   set value(text) {
     const { doc, selection } = this.#view.state;
     const insert = this.#view.state.toText(text);
     if (insert.eq(doc)) return;
     const anchor = Math.min(selection.main.head, insert.length);
-    this.#view.dispatch({ changes: { from: 0, to: doc.length, insert }, selection: { anchor }, userEvent: "replace" });
+    this.#view.dispatch({ changes: { from: 0, to: doc.length, insert }, selection: { anchor }, userEvent: "replace", effects: this.#history.reconfigure([]) });
+    this.#view.dispatch({ effects: this.#history.reconfigure(cm.history()) });
   }
 
   set isReadOnly(isReadOnly) {

@@ -6,12 +6,13 @@ const SHOWN_MS = 6000;
 
 export const notices = h("div.notices", { role: "status", "aria-live": "polite" });
 
-/** Show a notification. A sticky one stays until it is dismissed. */
+/** Show a notification, and return its element. A sticky one stays until it is dismissed. */
 export function notify(text, { sticky = false } = {}) {
   const dismiss = () => notice.remove();
   const notice = h("p.notice", {}, text, sticky ? [" ", h("button.small", { type: "button", on: { click: dismiss } }, "Dismiss")] : null);
   notices.append(notice);
   if (!sticky) setTimeout(dismiss, SHOWN_MS);
+  return notice;
 }
 
 /** Render an error with its details. */

@@ -19,6 +19,9 @@ const WORDS = { new: "new", changed: "overwritten", deleted: "deleted" };
 
 export const badge = (kind, labels = kind) => h(`span.badge.${TONES[kind]}`, {}, labels);
 
+/** Mark a plan's row that overwrites or deletes a secret; null for any other. */
+export const secretBadge = ({ key, before }, policies) => (before && policies.isSecret(key, before.value) ? [" ", h("span.badge.bad", {}, "secret")] : null);
+
 /** Summarize a plan, as in "2 new, 1 overwritten". */
 export function tally(entries, labels = WORDS) {
   return Object.entries(labels)
@@ -36,7 +39,7 @@ export function tally(entries, labels = WORDS) {
  * @returns {{element: Element, chosen: function(): Array<object>}}
  */
 export function planView(entries, { signal, policies, detail, chooses = true, onChoice = () => {} }) {
-  const deselected = new Set();
+  const deselected = new Set(entries.filter(({ isOptIn }) => isOptIn));
   const boxes = new WeakMap();
   const list = pagedList((entry) => planRow(entry, { signal, policies, detail, box: chooses ? box(entry) : null }), "Planned changes");
   const number = h("span.quiet", { role: "status" });
@@ -54,7 +57,7 @@ export function planView(entries, { signal, policies, detail, chooses = true, on
   }
 
   function choose(isChosen) {
-    for (const entry of list.items) {
+    for (const entry of list.items.filter(({ isOptIn }) => !(isChosen && isOptIn))) {
       if (isChosen) deselected.delete(entry);
       else deselected.add(entry);
       if (boxes.has(entry)) boxes.get(entry).checked = isChosen;
@@ -92,7 +95,7 @@ function planRow(entry, { signal, policies, detail, box }) {
   return h(
     "li",
     {},
-    h("span", {}, box, box ? " " : null, badge(kind, WORDS[kind]), " ", name, from),
+    h("span", {}, box, box ? " " : null, badge(kind, WORDS[kind]), " ", name, from, secretBadge(entry, policies)),
     h("span.quiet.aside", {}, hintNote(entry), " ", button),
     detail ? h("div.whole", {}, detail(entry)) : null,
     body,

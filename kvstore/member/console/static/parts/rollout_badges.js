@@ -3,7 +3,7 @@
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { attemptOnce, sleep } from "../lib/http.js";
-import { ALL_ROLLOUTS, recentRollbacks } from "../lib/rollouts.js";
+import { ACTED, ALL_ROLLOUTS, recentRollbacks } from "../lib/rollouts.js";
 
 const POLL_MS = 15_000;
 const TIMEOUT_MS = 8000;
@@ -19,13 +19,17 @@ function badgesOf(rollouts) {
 
 /** Start keeping the counts in an element up to date, for as long as the page is open. */
 export function keepBadges(element) {
-  const { signal } = new AbortController();
+  async function refresh() {
+    // The page has its own warning for an unresponsive node, and some users may read no keys.
+    const status = document.hidden ? null : await attemptOnce("GET", ALL_ROLLOUTS, { timeoutMs: TIMEOUT_MS }).catch(() => null);
+    if (status) fill(element, badgesOf(status.rollouts));
+  }
+
+  addEventListener(ACTED, refresh);
   (async () => {
     for (;;) {
-      // The page has its own warning for an unresponsive node, and some users may read no keys.
-      const status = document.hidden ? null : await attemptOnce("GET", ALL_ROLLOUTS, { timeoutMs: TIMEOUT_MS }).catch(() => null);
-      if (status) fill(element, badgesOf(status.rollouts));
-      await sleep(POLL_MS, signal);
+      await refresh();
+      await sleep(POLL_MS);
     }
   })();
 }

@@ -71,6 +71,16 @@ export function rolloutNotice(prefixOf, { signal, isKey }) {
   return h("div.rollout-notice", { "aria-live": "polite" }, list, rejections);
 }
 
+/** Remove some notifications about a rollout once it has ended. */
+export async function dismissAtEnd(prefix, id, notices) {
+  while (notices.some(({ isConnected }) => isConnected)) {
+    await sleep(POLL_MS);
+    const status = document.hidden ? null : await peekRollouts(prefix).catch(() => null);
+    if (status?.rollouts.every((rollout) => rollout.id !== id)) for (const notice of notices) notice.remove();
+    else await sleep(POLL_MS_PER_INSTANCE * (status?.instances.length ?? 0));
+  }
+}
+
 function rolloutBox(rollout, changes, { signal, isKey }) {
   const by = author(rollout);
   const open = h("a", { href: link("rollouts", bytesField(rollout, "prefix")) }, "Show the rollout");

@@ -8,6 +8,7 @@ import { link, navigate } from "../lib/router.js";
 import { consequences } from "./consequences.js";
 import { showDialog } from "./dialog.js";
 import { notify } from "./notice.js";
+import { dismissAtEnd } from "./rollout_notice.js";
 import { WriteMethod } from "./write_method.js";
 
 /**
@@ -64,8 +65,8 @@ export async function confirmWrite(entries, { request = batchOf(entries), plan, 
     const options = { message: message.value(), force: force.checked, unmask: unmask.checked };
     if (method.value !== "rollout") return { ...options, emergency: method.value === "emergency" };
     const [prefix, warnings] = await start({ id, ...method.settings() }, { ...options, signal });
-    notify(method.rule?.requireApproval ? "The rollout awaits approval" : "The rollout has started");
-    for (const warning of warnings) notify(`Warning: ${warning}`, { sticky: true });
+    const started = notify(method.rule?.requireApproval ? "The rollout awaits approval" : "The rollout has started");
+    dismissAtEnd(prefix, id, [started, ...warnings.map((warning) => notify(`Warning: ${warning}`, { sticky: true }))]);
     onRollout?.();
     navigate(link("rollouts", prefix));
     return null;

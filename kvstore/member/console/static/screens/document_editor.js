@@ -5,9 +5,9 @@ import { commitChange, kindOf, planChange, selecting } from "../lib/change.js";
 import { hasComments } from "../lib/comments.js";
 import { documentPath, editRequest, readEditable } from "../lib/documents.js";
 import { fill, h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, plural } from "../lib/format.js";
 import { ApiError, sleep } from "../lib/http.js";
-import { MASK, readPolicies } from "../lib/policies.js";
+import { MASK, Policies } from "../lib/policies.js";
 import { link } from "../lib/router.js";
 import { curl } from "../lib/snippets.js";
 import { CodeField } from "../parts/code_field.js";
@@ -19,8 +19,9 @@ import { messageField } from "../parts/message_field.js";
 import { errorBox, notify, warningBox } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 import { typedConfirmation } from "../parts/plan_form.js";
-import { badge, hintNote } from "../parts/plan_view.js";
+import { badge, hintNote, secretBadge } from "../parts/plan_view.js";
 import { canAccessSome } from "../parts/prefix.js";
+import { someOf } from "../parts/rollout_notice.js";
 import { mask } from "../parts/secret.js";
 import { typeCheck } from "../parts/type_check.js";
 import { valueDiff } from "../parts/value_diff.js";
@@ -34,6 +35,7 @@ const MAC_KEYS_HELP = "Tab indents; Esc and then Tab leaves the editor. ⌘F sea
 export class DocumentEditor {
   #status = h("div", { id: "document-status", role: "status" });
   #button = h("button.primary", { type: "button", on: { click: () => this.#save() } }, "Save…");
+  #note = h("span.quiet");
   #check = null;
   #isSaving = false;
 
@@ -42,7 +44,7 @@ export class DocumentEditor {
    * @param {Function} reopen shows a new result of `readEditable` in another editor
    */
   constructor(prefix, stored, signal, reopen) {
-    Object.assign(this, { prefix, stored, signal, reopen });
+    Object.assign(this, { prefix, stored, signal, reopen, policies: new Policies(prefix, signal) });
     const mayWrite = canAccessSome("write", prefix);
     const help = h("p.quiet.document-keys", {}, /Mac/.test(navigator.platform) ? MAC_KEYS_HELP : KEYS_HELP);
     this.field = new CodeField({
@@ -60,8 +62,8 @@ export class DocumentEditor {
       h("a.button", { href: stored.isWhole ? link("key", prefix) : link("changes", prefix) }, "History"),
       copyAs({ curl: () => curl("GET", documentPath(prefix, stored.format)) }),
     ];
-    const note = mayWrite ? storageNote(stored) : "You have read-only access to these keys.";
-    this.element = h("div", {}, this.field.element, help, h("div.buttons", {}, buttons, h("span.quiet", {}, note)), this.#status);
+    fill(this.#note, mayWrite ? storageNote(stored) : "You have read-only access to these keys.");
+    this.element = h("div", {}, this.field.element, help, h("div.buttons", {}, buttons, this.#note), this.#status);
     if (stored.isWhole) this.#show(typeCheck(prefix, bytesOf(stored.text)).element);
   }
 
@@ -96,14 +98,26 @@ export class DocumentEditor {
     try {
       await sleep(DEBOUNCE_MS, signal);
       const plan = await this.#plan(editRequest(this.prefix, this.stored, this.#text()), signal);
+      await this.policies.refresh();
       signal.throwIfAborted();
       const comments = this.#dropsComments() ? ["Separate keys cannot hold comments. Before saving, you can choose to store the file whole instead."] : [];
       const conflicts = conflictsIn(plan).map(({ key }) => `Another client also changed ${printable(key)}. Before saving, you choose which change to keep.`);
       const state = h("p", {}, plan.entries.length ? `Not saved yet: ${summary(plan.entries)}.` : "No changes.");
-      this.#show([state, warningBox([...comments, ...conflicts]), planNotices(plan), conflicts.length ? null : rejectionBox(plan.rejection)]);
+      this.#show([state, warningBox([...this.#deletionWarnings(plan.entries), ...comments, ...conflicts]), planNotices(plan), conflicts.length ? null : rejectionBox(plan.rejection)]);
     } catch (error) {
       if (!signal.aborted) this.#showError(error);
     }
+  }
+
+  /** Name the deletions that the text does not make obvious. */
+  #deletionWarnings(entries) {
+    const deleted = entries.filter(({ after }) => !after);
+    const secrets = deleted.filter(({ key, before }) => this.policies.isSecret(key, before.value));
+    const names = (some) => someOf(some.map(({ key }) => key));
+    return [
+      secrets.length && `Saving deletes ${plural(secrets.length, "secret")}: ${names(secrets)}. To keep a secret, keep its line with ${MASK}.`,
+      this.stored.isWhole && deleted.length && `Saving deletes ${names(deleted)}, which would otherwise override your edit.`,
+    ].filter(Boolean);
   }
 
   async #plan(request, signal) {
@@ -116,9 +130,11 @@ export class DocumentEditor {
   }
 
   #showError(error) {
+    // After a repeated save, the other change may be that save itself.
     if (error.status === 412) {
+      const kept = error.isRepeated ? "Your edits are kept. An earlier attempt to save them got no response, and may have been applied. " : "Your edits are kept, and nothing has been overwritten. ";
       const merge = h("button.small", { type: "button", on: { click: () => this.#merge().catch((failure) => this.#showError(failure)) } }, "Merge…");
-      this.#show(h("div.problem.warning", {}, h("strong", {}, "Another client changed this document"), h("p", {}, "Your edits are kept, and nothing has been overwritten. ", merge)));
+      this.#show(h("div.problem.warning", {}, h("strong", {}, "Another client changed this document"), h("p", {}, kept, merge)));
       return;
     }
     const { line, violations = [] } = error.fields ?? {};
@@ -171,7 +187,7 @@ export class DocumentEditor {
 
   async #confirmAndWrite(unselected, plan) {
     const { prefix, stored, signal } = this;
-    const policies = await readPolicies(prefix, signal);
+    const policies = await this.policies.refresh();
     const entries = await resolved(plan, policies);
     if (!entries) return;
     if (entries.length) {
@@ -183,7 +199,7 @@ export class DocumentEditor {
         request,
         plan: conflictsIn(plan).length ? undefined : plan,
         title: `Save ${printable(prefix)}?`,
-        content: [h("p", {}, `${summary(entries)}, in one revision.`), h("div.document-diff", { tabindex: "0" }, list.element), typedConfirmation(prefix, deletions)],
+        content: [warningBox(this.#deletionWarnings(entries)), h("p", {}, `${summary(entries)}, in one revision.`), h("div.document-diff", { tabindex: "0" }, list.element), typedConfirmation(prefix, deletions)],
         label: "Save",
         danger: deletions > 0,
         message: messageField(entries.some(({ key }) => policies.requiresMessage(key))),
@@ -192,8 +208,7 @@ export class DocumentEditor {
         onRollout: () => (this.field.value = stored.text),
       });
       if (!direct) return;
-      const { revision } = await commitChange(request, { ...direct, signal });
-      notify(`Saved as revision ${count(Number(revision))}`);
+      await this.#commit(request, direct);
     }
     const saved = await readEditable(prefix, stored.format, signal);
     if (saved.isWhole !== stored.isWhole) {
@@ -201,7 +216,22 @@ export class DocumentEditor {
     } else {
       this.stored = saved;
       this.field.value = saved.text;
+      fill(this.#note, storageNote(saved));
     }
+  }
+
+  /** Write a confirmed change. A retry may find that the attempt whose response was lost has written it. */
+  async #commit(request, options) {
+    const { prefix, stored, signal } = this;
+    const onWait = () => this.#show(h("p.warning", {}, "No response yet; the cluster may be electing a leader. Your edits are kept, and the save is being retried."));
+    const { revision, changes } = await commitChange(request, { ...options, signal, onWait }).catch(async (error) => {
+      const isSaved = error.isRepeated && error.status === 412 && (await readEditable(prefix, stored.format, signal)).text === this.#text();
+      if (!isSaved) throw error;
+      return {};
+    });
+    this.#show(null);
+    // Without changes, the revision is only the one that was read.
+    notify(changes?.length ? `Saved as revision ${count(Number(revision))}` : "Saved");
   }
 
   /** Continue editing a whole file on top of another client's change. It has no keys, so it is merged by line. */
@@ -221,9 +251,9 @@ export class DocumentEditor {
 }
 
 function storageNote({ isWhole, overrides }) {
-  if (!isWhole) return `Each value is its own key. A secret keeps its value unless you replace its ${MASK}.`;
+  if (!isWhole) return `Each value is its own key. A secret keeps its value while its line has ${MASK}; removing the line deletes it.`;
   const names = overrides.slice(0, 5).map((name) => printable(bytesOf(name))).join(", ") + (overrides.length > 5 ? ", …" : "");
-  return `This file is stored whole, with its comments.${overrides.length ? ` Other keys override it: ${names}.` : ""}`;
+  return `This file is stored whole, with its comments.${overrides.length ? ` Other keys override it: ${names}. Changing such a value here deletes its key, unless that is secret.` : ""}`;
 }
 
 function conflictsIn({ entries, notices }) {
@@ -257,7 +287,7 @@ function changeRow(entry, policies) {
   return h(
     "li",
     {},
-    h("span", {}, badge(kindOf(entry), change), " ", h("span.mono.name", {}, printable(key))),
+    h("span", {}, badge(kindOf(entry), change), " ", h("span.mono.name", {}, printable(key)), secretBadge(entry, policies)),
     h("span.warning.aside", {}, hintNote(entry)),
     change === "retyped" || change === "moved" ? null : h("div.whole", {}, diffOf(entry, policies)),
   );

@@ -6,7 +6,7 @@ import { count } from "../lib/format.js";
 import { hintOf, typeChange, typeIn } from "../lib/hints.js";
 import { ApiError } from "../lib/http.js";
 import { pathTo } from "../lib/level.js";
-import { Policies } from "../lib/policies.js";
+import { Policies, isReserved } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { revisions } from "../lib/revisions.js";
 import { replace, replacing } from "../lib/guarded_write.js";
@@ -29,6 +29,7 @@ import { showAccess } from "./key_access.js";
 import { Editor } from "./key_editor.js";
 import { keyMetadata, snippets } from "./key_metadata.js";
 import { KeyHistory } from "./key_history.js";
+import { canMarkSecret, markSecret } from "./key_secret.js";
 
 export const styles = ["parts/table.css", "screens/key.css"];
 
@@ -146,6 +147,16 @@ class KeyScreen {
     this.buttons.querySelector(".reveal").focus();
   }
 
+  async #markSecret() {
+    if (!(await markSecret(this.key, this.signal))) return;
+    await this.policies.refresh();
+    this.isRevealed = false;
+    this.show();
+    this.history.render();
+    this.buttons.querySelector(".reveal")?.focus();
+    notify("The key is now secret");
+  }
+
   #diff(before, after) {
     return this.#isMasked([]) ? revealable(() => valueDiff(before, after)) : valueDiff(before, after);
   }
@@ -163,11 +174,13 @@ class KeyScreen {
     const isMasked = this.#isMasked();
     const button = (text, run, kind = "") => h(`button${kind}`, { type: "button", on: { click: run } }, text);
     const listsAccess = session.current.is_root || administered().some((prefix) => startsWith(this.key, prefix));
+    const isMarkable = !this.revision && !isReserved(this.key) && !this.policies.isSecret(this.key) && canMarkSecret(this.key, this.policies);
     return [
       this.mayWrite ? button(isMasked ? "Reveal and edit" : "Edit", () => this.edit(), ".primary") : null,
       this.policies.isSecret(this.key, this.item.value) ? button(isMasked ? "Reveal" : "Hide", () => this.#toggleSecret(), ".reveal") : null,
       copyAs(snippets(this.item, this.revision)),
       isMasked ? null : button("Download", () => download(new Blob([this.item.value]), name)),
+      isMarkable ? button("Mark as secret…", () => attempt(this.banner, () => this.#markSecret())) : null,
       listsAccess ? button("Who may read it…", () => attempt(this.banner, () => showAccess(this.key, this.signal))) : null,
       this.mayWrite ? button("Delete", () => this.#remove(), ".danger") : null,
       this.mayWrite || this.revision ? null : session.current.read_only ? readOnly() : h("span.quiet", {}, "You have read-only access to this key."),

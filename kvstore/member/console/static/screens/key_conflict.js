@@ -55,9 +55,9 @@ function question(conflict, index, decided) {
       decided();
     };
     const radio = h("input", { type: "radio", name: `conflict-${index}`, on: { change: choose } });
-    return h("label.inline", {}, radio, h("span", {}, h("strong", {}, label), name === "both" ? null : [" ", linesShown(conflict[name])]));
+    return h("label.inline", {}, radio, h("span", {}, h("strong", {}, label), name === "both" && !conflict.isAdjacent ? null : [" ", linesShown(conflict[name])]));
   };
-  const both = conflict.both && conflict.mine.length && conflict.theirs.length ? option("both", "Both, theirs first") : null;
+  const both = conflict.both ? option("both", conflict.isAdjacent ? "Both" : "Both, theirs first") : null;
   return h("fieldset", {}, h("legend", {}, `Conflict ${index + 1}`), option("mine", "Yours"), option("theirs", "Theirs"), both);
 }
 

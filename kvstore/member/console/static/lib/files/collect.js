@@ -38,13 +38,13 @@ export const selectedFiles = (input) => Array.from(input.files, (file) => [file.
  * Read keys from files, unpacking archives. A single configuration file is split into keys.
  * @param {Array<[string, File]>} files
  * @param {Uint8Array} prefix the default if the files specify none
- * @param {string} format of a single file: one that the node parses, "value" for one key, or empty to detect it
- * @param {string} profile of a single file with several documents
+ * @param {object} options for a single file. `format`: one that the node parses, "value" for one key, or empty to detect
+ *     it; `profile`, if it has several documents; `encoding`, unless that is UTF-8
  * @returns {Promise<{prefix, items, isExact, skipped}>} see `readDocument` and `skipRule`
  * @throws {FileError}
  */
-export async function readKeys(files, prefix, format = "", profile = "") {
-  if (files.length === 1) return keysInOne(...files[0], prefix, format, profile);
+export async function readKeys(files, prefix, options = {}) {
+  if (files.length === 1) return keysInOne(...files[0], prefix, options);
   const skippedIn = await skipRule(files.map(([path]) => path));
   // Avoid reading a large .git folder.
   const requested = files.filter(([path]) => path.endsWith(SETTINGS) || isGitmodules(path) || !skippedIn(path.slice(path.indexOf("/") + 1)));
@@ -59,7 +59,7 @@ function checkSize(bytes) {
   if (bytes > BYTES_MAX) throw new FileError([`the files total ${size(bytes)}, but the limit is ${size(BYTES_MAX)}; use “kvstore apply”`]);
 }
 
-async function keysInOne(path, file, prefix, format, profile) {
+async function keysInOne(path, file, prefix, { format, profile, encoding }) {
   checkSize(file.size);
   const data = new Uint8Array(await file.arrayBuffer());
   const archive = !format && await readArchive(data, BYTES_MAX).catch((error) => {
@@ -69,7 +69,7 @@ async function keysInOne(path, file, prefix, format, profile) {
   // A file in a chosen folder is one value, even if it is the only file.
   const isValue = format ? format === "value" : !CONFIGURATION.test(path) || (path.includes("/") && !path.endsWith(SETTINGS));
   if (isValue) return keysInFolder(new Map([[path, data]]), prefix);
-  const read = await readDocument(data, path, { format, profile, needsPrefix: false });
+  const read = await readDocument(data, path, { format, profile, encoding, needsPrefix: false });
   return { ...read, skipped: [], splitFile: read.hasTypes ? path : "" };
 }
 

@@ -38,13 +38,19 @@ export const convert = (rule, json, signal) => fetchJson("POST", `/ui/convert/${
 /** Return the file path of each key name; null if the name is too long for a file. */
 export const pathsOf = (names, signal) => convert("paths", names.map((name) => toBase64(name)), signal);
 
+/** Return the comment lines that keep an import from undoing the changes made after this revision. */
+export function stampOf(prefix, revision, items, signal) {
+  const names = items.map(({ name }) => toBase64(name));
+  return convert("stamp", { prefix: toBase64(prefix), revision, cluster_id: session.current.cluster_id, names }, signal);
+}
+
 const asFileError = (error) => (error.status === 400 && error.serverMessage ? new FileError(error.serverMessage.split("\n")) : error);
 
 /**
  * Have the node render a document as YAML, and return its parts for a Blob.
- * @param {{prefix: Uint8Array, items: Array<{name, value}>, hints: Array<{name, hint}>, hasMasks: boolean}} document names exclude the prefix
+ * @param {{prefix: Uint8Array, items: Array<{name, value}>, hints: Array<{name, hint}>, hasMasks: boolean, stamp: string}} document names exclude the prefix
  */
-export async function writeYaml({ prefix, items, hints, hasMasks = false }, signal) {
+export async function writeYaml({ prefix, items, hints, hasMasks = false, stamp = "" }, signal) {
   const parts = [];
   const requests = Array.from(batches(items.toSorted((first, second) => compare(first.name, second.name)), encodeItem));
   for (const keys of requests) {
@@ -55,7 +61,7 @@ export async function writeYaml({ prefix, items, hints, hasMasks = false }, sign
     // Every batch comes back as a complete document; only the first keeps its header.
     parts.push(parts.length ? text.slice(text.indexOf(KEYS_LINE) + KEYS_LINE.length) : text);
   }
-  return parts;
+  return [...parts, stamp];
 }
 
 export const encodeHints = (hints = []) => hints.map(({ name, hint }) => [toBase64(name), hint]);
@@ -79,14 +85,15 @@ function* batches(items, encode) {
 }
 
 /** Render a document as JSON; null if a key or value is not valid UTF-8. */
-export function writeJson({ prefix, items, hasMasks }) {
+export function writeJson({ prefix, items, hasMasks, stamp }) {
   if ([prefix, ...items.flatMap(({ name, value }) => [name, value])].some((bytes) => textOf(bytes) === null)) return null;
   const keys = items.map(({ name, value }) => `    ${JSON.stringify(textOf(name))}: ${JSON.stringify(textOf(value))}`);
-  return `{\n  "prefix": ${JSON.stringify(textOf(prefix))},\n${hasMasks ? '  "masked": true,\n' : ""}  "keys": {\n${keys.join(",\n")}\n  }\n}\n`;
+  const fields = Object.entries({ prefix: textOf(prefix), ...(hasMasks && { masked: true }), ...(stamp && { stamp }) });
+  return `{\n${fields.map(([name, value]) => `  "${name}": ${JSON.stringify(value)},\n`).join("")}  "keys": {\n${keys.join(",\n")}\n  }\n}\n`;
 }
 
 /** Return the file contents of an exported folder, by path. */
-export async function filesOf({ prefix, items, hints, hasMasks }, signal) {
+export async function filesOf({ prefix, items, hints, hasMasks, stamp }, signal) {
   const files = new Map();
   const rest = [];
   const paths = await pathsOf(items.map(({ name }) => name), signal);
@@ -98,7 +105,7 @@ export async function filesOf({ prefix, items, hints, hasMasks }, signal) {
       index += 1;
     }
   }
-  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest, hints, hasMasks }, signal)).join("")));
+  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest, hints, hasMasks, stamp }, signal)).join("")));
   files.set(ATTRIBUTES[0], bytesOf(ATTRIBUTES[1]));
   return files;
 }
@@ -107,19 +114,19 @@ export async function filesOf({ prefix, items, hints, hasMasks }, signal) {
  * Have the node parse a document.
  * @param {Uint8Array} data
  * @param {string} source the file name, which selects the format and appears in error messages
- * @param {object} options `format` overrides the name; `profile`; `needsPrefix` rejects a file that does not name its prefix
+ * @param {object} options `format` overrides the name; `profile`; `encoding`; `needsPrefix` rejects a file that does not name its prefix
  * @returns {Promise<{prefix, items: Array<{name, value}>, hints, isExact, hasMasks, isPrefixInferred, hasTypes, warnings}>} `prefix` is
  *     null if the file names none; an inferred one is only what the keys have in common
- * @throws {FileError} with `profiles` if the user must choose one
+ * @throws {FileError} with `profiles` if the user must choose one, or `needsEncoding`
  */
-export async function readDocument(data, source, { format = "", profile = "", needsPrefix = true } = {}) {
+export async function readDocument(data, source, { format = "", profile = "", encoding = "", needsPrefix = true } = {}) {
   if (data.length > DOCUMENT_BYTES_MAX) {
     throw new FileError([`${source} exceeds the limit of ${size(DOCUMENT_BYTES_MAX)} for a single file; use “kvstore apply”`]);
   }
   try {
-    const query = new URLSearchParams({ name: source, format, profile, ...(needsPrefix ? {} : { default_prefix: NO_PREFIX }) });
+    const query = new URLSearchParams({ name: source, format, profile, encoding, ...(needsPrefix ? {} : { default_prefix: NO_PREFIX }) });
     const parsed = await fetchJson("POST", `/ui/convert/parse?${query}`, { body: data, reads: true });
-    if (parsed.profiles) throw Object.assign(new FileError([parsed.problem]), { profiles: parsed.profiles });
+    if (parsed.problem) throw Object.assign(new FileError([parsed.problem]), { profiles: parsed.profiles, needsEncoding: parsed.needs_encoding });
     return {
       prefix: !needsPrefix && parsed.prefix === btoa(NO_PREFIX) ? null : fromBase64(parsed.prefix),
       items: parsed.keys.map(([name, value]) => ({ name: fromBase64(name), value: fromBase64(value) })),

@@ -47,7 +47,7 @@ async function showAll(prefix, { revision, policies, signal, refresh }) {
   const { keys } = await listPrefix(prefix, { revision, signal });
   const entries = Array.from(keys.values(), ({ key, revision: changed }) => ({ key, before: { revision: changed }, after: null }));
   const about = (chosen) => deletionSummary(prefix, chosen.length);
-  const request = (chosen) => (chosen.length === entries.length ? rangeDeletion(prefix, revision) : batchOf(chosen));
+  const request = (chosen) => (chosen.length === entries.length ? rangeDeletion(prefix, revision) : { ...batchOf(chosen), prefix: toBase64(prefix) });
   return planForm(entries, { request, signal, verb: "Delete", prefix, about, refresh, policies });
 }
 

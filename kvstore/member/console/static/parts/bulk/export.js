@@ -3,7 +3,7 @@
 import { bytesField, bytesOf, concat, fromBase64, printable, toBase64 } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
-import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, writeJson, writeYaml } from "../../lib/files/document.js";
+import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, stampOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
 import { readHints } from "../../lib/hints.js";
 import { ApiError, streamLines } from "../../lib/http.js";
@@ -55,7 +55,7 @@ export async function exportKeys({ view, prefix, signal, query }) {
     const isSecret = (key, value) => !isRevealed && policies.isSecret(key, value) && subjectOf(key) === null;
     await attempt(outcome, async () => {
       await policies.refresh();
-      await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, policies, signal });
+      await save(outcome, { prefix, revision: listing.revision, isPast: Boolean(revision), number: listing.keys.size, form: form.value, isSecret, policies, signal });
     });
   };
   showNames();
@@ -90,7 +90,7 @@ async function fileList(prefix, keys, signal) {
   return [h("h2", {}, "File names"), marks, list.element];
 }
 
-async function save(container, { prefix, revision, number, form, isSecret, policies, signal }) {
+async function save(container, { prefix, revision, isPast, number, form, isSecret, policies, signal }) {
   const cancel = new AbortController();
   const progress = h("progress", { max: number, value: 0, "aria-label": "Keys read" });
   const status = h("span", {}, "Reading");
@@ -106,7 +106,9 @@ async function save(container, { prefix, revision, number, form, isSecret, polic
     const masked = items.filter((item) => isSecret(concat(prefix, item.name), item.value));
     for (const item of masked) item.value = bytesOf(MASK);
     const name = `${printable(prefix).replace(/[^A-Za-z0-9._-]+/g, "-").replace(/^[-.]+|-+$/g, "") || "keys"}.${form}`;
-    const file = new Blob(await FORMATS[form].make({ prefix, items, hints, hasMasks: masked.length > 0 }, both));
+    // An export of the past is meant to undo later changes.
+    const stamp = isPast ? "" : await stampOf(prefix, revision, items, both);
+    const file = new Blob(await FORMATS[form].make({ prefix, items, hints, hasMasks: masked.length > 0, stamp }, both));
     both.throwIfAborted();
     download(file, name);
     const isConfidential = (key, value) => !isSecret(key, value) && policies.isSecret(key, value);

@@ -20,11 +20,37 @@ import { tally } from "../plan_view.js";
 import { previewForm } from "./preview.js";
 
 const FORMATS = { "": "Detect", yaml: "Nested YAML", json: "Nested JSON", toml: "TOML", ini: "INI", dotenv: ".env", env: "Shell variables", properties: "Java properties", value: "One value" };
+/** By WHATWG label. A wrong guess would alter the values, so the user chooses. */
+const ENCODINGS = {
+  "": "UTF-8",
+  "windows-1252": "Western (Latin-1, Windows-1252)",
+  "iso-8859-15": "Western (ISO-8859-15)",
+  "windows-1250": "Central European (Windows-1250)",
+  "iso-8859-2": "Central European (ISO-8859-2)",
+  "windows-1257": "Baltic (Windows-1257)",
+  "windows-1251": "Cyrillic (Windows-1251)",
+  "koi8-r": "Cyrillic (KOI8-R)",
+  "windows-1253": "Greek (Windows-1253)",
+  "windows-1254": "Turkish (Windows-1254)",
+  "windows-1255": "Hebrew (Windows-1255)",
+  "windows-1256": "Arabic (Windows-1256)",
+  gb18030: "Chinese (GB18030, GBK)",
+  big5: "Chinese (Big5)",
+  shift_jis: "Japanese (Shift_JIS)",
+  "euc-jp": "Japanese (EUC-JP)",
+  "euc-kr": "Korean (EUC-KR)",
+  "utf-16le": "UTF-16, little-endian",
+  "utf-16be": "UTF-16, big-endian",
+};
+
+const select = (name, labels) => h("select", { name }, Object.entries(labels).map(([value, label]) => h("option", { value }, label)));
 
 export async function importKeys({ view, prefix, signal }) {
   const preview = h("div", { "aria-live": "polite" });
-  const format = h("select", { name: "format" }, Object.entries(FORMATS).map(([value, label]) => h("option", { value }, label)));
+  const format = select("format", FORMATS);
   const formatField = h("label.inline.format", { hidden: true }, "Read the file as", format);
+  const encoding = select("encoding", ENCODINGS);
+  const encodingField = h("label.inline.format", { hidden: true }, "Encoding", encoding);
   const profile = h("select", { name: "profile" });
   const profileField = h("label.inline.format", { hidden: true }, "Profile", profile);
   const offerProfiles = (names) => {
@@ -33,9 +59,12 @@ export async function importKeys({ view, prefix, signal }) {
   };
   let chosen = [];
   profile.addEventListener("change", () => take(chosen, profile.value));
-  format.addEventListener("change", () => take(chosen));
+  for (const each of [format, encoding]) each.addEventListener("change", () => take(chosen));
   const take = (files, profileName = "") => {
-    if (files !== chosen) format.value = "";
+    if (files !== chosen) {
+      format.value = encoding.value = "";
+      encodingField.hidden = true;
+    }
     if (!profileName) offerProfiles([]);
     chosen = files;
     // A slow read that was superseded writes to an element that is no longer on the page.
@@ -46,8 +75,13 @@ export async function importKeys({ view, prefix, signal }) {
       formatField.hidden = selected.length !== 1;
       if (!selected.length) return;
       fill(container, h("p.quiet", {}, "Reading files"));
-      const read = await readKeys(selected, prefix, format.value, profileName).catch((error) => {
-        if (!error.profiles || !container.isConnected) throw error;
+      const read = await readKeys(selected, prefix, { format: format.value, profile: profileName, encoding: encoding.value }).catch((error) => {
+        if (!container.isConnected) throw error;
+        if (error.needsEncoding && selected.length === 1) {
+          encodingField.hidden = false;
+          throw new ApiError(400, { title: "Choose the file's encoding", detail: `${error.detail}, or select its encoding above.` });
+        }
+        if (!error.profiles) throw error;
         offerProfiles(error.profiles);
         throw new ApiError(400, { title: "The file has several documents", detail: `Choose one of its profiles: ${printable(error.profiles.join(", "))}.` });
       });
@@ -55,7 +89,12 @@ export async function importKeys({ view, prefix, signal }) {
     });
   };
   const field = (text, more) => {
-    const input = h("input.spoken", { type: "file", multiple: true, ...more, on: { change: () => take(selectedFiles(input)) } });
+    const change = () => {
+      take(selectedFiles(input));
+      // Otherwise, choosing the same file after correcting it would fire no event.
+      input.value = "";
+    };
+    const input = h("input.spoken", { type: "file", multiple: true, ...more, on: { change } });
     return h("label.button.inline", {}, text, input);
   };
   const drop = h(
@@ -77,7 +116,7 @@ export async function importKeys({ view, prefix, signal }) {
     h("p", {}, "Drop files or a folder here: YAML, JSON, TOML, INI, .env, .properties, an export of Consul or etcdctl, ZIP, TAR, or one file per key."),
     h("div.buttons", {}, field("Choose files"), field("Choose a folder", { webkitdirectory: true })),
   );
-  fill(view, drop, copyAs({ kvstore: () => command("apply", [], "DIRECTORY") }), formatField, profileField, preview);
+  fill(view, drop, copyAs({ kvstore: () => command("apply", [], "DIRECTORY") }), formatField, encodingField, profileField, preview);
 }
 
 /** Choose the initial target, which is always under the page's prefix. */

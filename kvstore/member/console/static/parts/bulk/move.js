@@ -1,10 +1,11 @@
 // Copying or renaming of all keys under a prefix.
 
 import { bytesOf, equal, printable, toBase64 } from "../../lib/bytes.js";
-import { planChange } from "../../lib/change.js";
+import { planChange, withLinked } from "../../lib/change.js";
 import { fill, h } from "../../lib/dom.js";
 import { withSlash } from "../../lib/files/safeguards.js";
 import { plural } from "../../lib/format.js";
+import { typeIn } from "../../lib/hints.js";
 import { ApiError } from "../../lib/http.js";
 import { countPrefix } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
@@ -36,6 +37,9 @@ async function isOneKey(prefix, signal) {
   return !equal(folder, prefix) && !(await countPrefix(folder, { signal })).count && (await get(prefix, { signal })) !== null;
 }
 
+/** Check whether a target already has its source's value and type. A rename never has, because it deletes the source. */
+const isIdentical = (entry) => withLinked([entry]).every(({ before, after }) => before && after && equal(before.value, after.value) && typeIn(before.hint) === typeIn(after.hint));
+
 async function planned({ overwrite, unmask, isRename, signal, refresh, ...names }) {
   const isFolder = !(await isOneKey(names.prefix, signal));
   const [prefix, target] = [names.prefix, names.target].map((name) => (isFolder ? withSlash(name) : name));
@@ -47,7 +51,16 @@ async function planned({ overwrite, unmask, isRename, signal, refresh, ...names 
   const copy = { target: toBase64(target), is_folder: isFolder, move: isRename, overwrite: true };
   const request = { prefix: toBase64(prefix), copy, unmask, all_keys: !prefix.length || !target.length };
   const [plan, policies] = await Promise.all([planChange(request, signal), readPolicies(new Uint8Array(), signal)]);
-  const { entries = [], skipped = [] } = Object.groupBy(plan.entries, ({ before }) => (before && !overwrite ? "skipped" : "entries"));
+  const groupOf = (entry) => (isIdentical(entry) ? "identical" : entry.before && !overwrite ? "skipped" : "entries");
+  const { entries = [], skipped = [], identical = [] } = Object.groupBy(plan.entries, groupOf);
+  for (const entry of entries) entry.isOptIn = Boolean(entry.before) && policies.isSecret(entry.key, entry.before.value);
+  const { selected = [], secrets = [] } = Object.groupBy(entries, ({ isOptIn }) => (isOptIn ? "secrets" : "selected"));
+  const summary = [
+    selected.length && `Preview: ${tally(selected)}.`,
+    identical.length && `${plural(identical.length, "key is", "keys are")} already identical.`,
+    secrets.length && `${plural(secrets.length, "existing secret is", "existing secrets are")} overwritten only if selected below.`,
+    !entries.length && "Nothing to do.",
+  ];
   const about = (chosen) => [
     h("p", {}, h("span.mono", {}, printable(prefix) || "all keys"), " → ", h("span.mono", {}, `${printable(target)}…`)),
     h("p", {}, `${tally(chosen)}.`),
@@ -55,7 +68,7 @@ async function planned({ overwrite, unmask, isRename, signal, refresh, ...names 
   return [
     planNotices(plan),
     skippedList(`${plural(skipped.length, "key")} skipped because the new name exists`, skipped.map(({ key, source = key }) => printable(source))),
-    h("p", {}, entries.length ? `Preview: ${tally(entries)}.` : "Nothing to do."),
+    h("p", {}, summary.filter(Boolean).join(" ")),
     entries.length ? planForm(entries, { request, signal, verb: isRename ? "Rename" : "Copy", prefix, about, refresh, policies }) : null,
   ];
 }
