@@ -94,7 +94,7 @@ STAMP = Rule(
         Rejected(
             "deleted",
             ["deleted"],
-            "shop/zone changed after .* was exported.*[Ff]orce",
+            "shop/zone changed after .* was exported.*([Ff]orce|repeat any edits$)",
             kind="keys_changed",
         ),
         Done("fresh", ["fresh"], GREETED),
