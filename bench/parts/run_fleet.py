@@ -31,8 +31,8 @@ PAUSE_SECONDS: Final = 12.0
 OVERLOAD_SECONDS: Final = 30.0
 OPERATOR_PAUSE_SECONDS: Final = 1.0
 STALL_SECONDS: Final = 20.0
-COLLAPSE_SHARE: Final = 0.1
-"""A step is given up if it stalls, or if this share of the registrations has expired."""
+COLLAPSE_SHARE: Final = 0.2
+"""A start or change is given up if it stalls, or has this many late renewals per instance."""
 WAIT_SECONDS_MAX: Final = 90.0
 
 MESSAGES_GOAL: Final = 30
@@ -248,7 +248,7 @@ class Steps:
             counters = self._fleet.counters()
             if counters[event] >= self._fleet.clients:
                 return True
-            if counters["expired"] > COLLAPSE_SHARE * self._fleet.clients:
+            if counters["late"] > COLLAPSE_SHARE * self._fleet.clients:
                 break
             if counters[event] > count:
                 count, progress_at = counters[event], time.monotonic()
