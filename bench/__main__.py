@@ -60,12 +60,20 @@ QUICK_SECONDS: Final = 1
     show_default=True,
     help="Duration of each steady-load run.",
 )
+@click.option(
+    "--fleet-percent",
+    type=click.IntRange(10, 100),
+    default=100,
+    show_default=True,
+    help="Scale down the fleets, for a machine that cannot hold them.",
+)
 @click.option("--page", is_flag=True, help="Regenerate RESULTS.md without measuring.")
 @click.option("--list", "list_parts", is_flag=True, help="List the parts and exit.")
 def main(
     parts: tuple[str, ...],
     rounds: int,
     seconds: int,
+    fleet_percent: int,
     *,
     quick: bool,
     page: bool,
@@ -84,6 +92,7 @@ def main(
         rounds=QUICK_ROUNDS if quick else rounds,
         seconds=QUICK_SECONDS if quick else seconds,
         quick=quick,
+        fleet_percent=fleet_percent,
     )
     keep = not quick
     signal.signal(signal.SIGTERM, _interrupt)

@@ -12,6 +12,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """Duration of each steady-load run."""
     quick: bool = False
     """Run a smoke test with less data and fewer clients."""
+    fleet_percent: int = 100
+    """Scales the sizes of the fleets, for a machine that cannot hold them."""
 
 
 def plural(count: int, noun: str) -> str:

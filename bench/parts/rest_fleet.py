@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from bench import go, rolling_restart
 from bench.figures import BenchError, Goal, Section, Table
-from bench.fleet_processes import CLIENTS_PER_PROCESS, Fleet, busy_cores
+from bench.fleet_processes import Fleet, busy_cores
 from bench.fleet_stores import (
     BASE,
     CLIENTS_PER_SERVICE,
@@ -31,6 +31,7 @@ PROGRAM: Final = go.PROGRAMS / "rest-fleet"
 CLIENTS_QUICK: Final = 60
 CHANGE_PAUSE_SECONDS: Final = 6.0
 """A change has ended once no request has failed for this long, which exceeds their timeout."""
+QUARTERS: Final = 4
 RESTARTS_MAX: Final = 3
 RESTARTED_CLIENTS_GOAL: Final = 5_000
 CHANGE_SECONDS_GOAL: Final = 10.0
@@ -46,7 +47,7 @@ one token. One shared value changes. Three servers share the cores with the clie
 - `clientv3` has two watches and a lease, and gets only the changed key.
 
 The members then restart in turn under the reporting clients. If registrations expire,
-{CLIENTS_PER_PROCESS:,} clients leave, and the restart is repeated. Each row is one run."""
+a quarter of the initial fleet leaves, and the restart is repeated. Each row is one run."""
 
 
 class Workload(NamedTuple):
@@ -103,7 +104,8 @@ def measure(options: Options, base_dir: Path) -> Section:
     """
     go.build(go.ETCD_MODULE, "./restfleet", PROGRAM)
     quick = Workload("kvstore", "report", CLIENTS_QUICK, 10, restarts=True)
-    runs = [run(base_dir, workload) for workload in ([quick] if options.quick else WORKLOADS)]
+    scaled = [it._replace(clients=it.clients * options.fleet_percent // 100) for it in WORKLOADS]
+    runs = [run(base_dir, workload) for workload in ([quick] if options.quick else scaled)]
     versions = [each.version for each in runs]
     tables = [change_table(runs), restart_table(runs)]
     return section("rest_fleet", "A REST fleet", TEXT, versions, tables, goals(runs))
@@ -134,8 +136,8 @@ def restart_until_held(
     """Restart the members under an ever smaller fleet, until it keeps its registrations."""
     restarts = [_restart(system, data, fleet, workload)]
     while restarts[-1].expired != 0 and len(restarts) < RESTARTS_MAX:
-        fleet.shrink(fleet.clients - CLIENTS_PER_PROCESS)
-        if not fleet.clients or not _recovers(fleet, workload):
+        fleet.shrink(fleet.clients - workload.clients // QUARTERS)
+        if not _recovers(fleet, workload):
             break
         restarts.append(_restart(system, data, fleet, workload))
     return restarts
@@ -179,11 +181,13 @@ def _started(system: System, workload: Workload, base_dir: Path) -> Iterator[Fle
         f"-ramp={workload.ttl_seconds}s",
     ]
     with contextlib.closing(Fleet(command)) as fleet:
-        fleet.add(workload.clients)
+        for _ in range(QUARTERS):
+            fleet.add(workload.clients // QUARTERS)
         fleet.seconds_until_all("loaded", WAIT_SECONDS_MAX)
         fleet.counters("start")
         if fleet.seconds_until_all("registered", WAIT_SECONDS_MAX) is None:
-            raise BenchError(f"only {fleet.counters()['registered']:,} clients registered in time")
+            count = fleet.counters()["registered"]
+            raise BenchError(f"only {count:,} clients registered in time; lower --fleet-percent")
         yield fleet
 
 

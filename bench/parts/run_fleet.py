@@ -60,10 +60,16 @@ collapses, the remaining steps are skipped, and the operator calls the collapsed
 class Workload(NamedTuple):
     """A fleet, and whether it also goes through the pause and the overload."""
 
-    instances: int
+    instances_goal: int
     ttl_seconds: int
     has_incidents: bool
     is_previous: bool = False
+    percent: int = 100
+
+    @property
+    def instances(self) -> int:
+        """The size that runs."""
+        return self.instances_goal * self.percent // 100
 
 
 WORKLOADS: Final = (
@@ -263,7 +269,8 @@ def measure(options: Options, base_dir: Path) -> Section:
         BenchError: A cluster or a generator did not start.
     """
     fleet_client.build()
-    runs = [run(base_dir, each) for each in (WORKLOADS_QUICK if options.quick else WORKLOADS)]
+    scaled = [each._replace(percent=options.fleet_percent) for each in WORKLOADS]
+    runs = [run(base_dir, each) for each in (WORKLOADS_QUICK if options.quick else scaled)]
     versions = [each.version for each in runs]
     return section("run_fleet", "Supervised instances", TEXT, versions, [table(runs)], goals(runs))
 
@@ -365,7 +372,9 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
             expired = each.change.expired + each.restart.expired
         what = f"expiries in a change and a rolling restart, {fleet}"
         what += f" with a TTL of {each.workload.ttl_seconds} s"
-        result.append(Goal(what=what, wanted="none", result=_count(expired), met=expired == 0))
+        wanted = f"none among {each.workload.instances_goal:,}"
+        is_met = expired == 0 and each.workload.percent == 100
+        result.append(Goal(what=what, wanted=wanted, result=_count(expired), met=is_met))
         if each.workload.has_incidents:
             result += _goals_at_capacity(each, fleet)
     return result
