@@ -41,6 +41,7 @@ TEXT: Final = f"""\
 Each client has its own TLS connections, follows a shared layer and its service's layer of 50 keys
 each, and renews a registration with a TTL of 30 s. A service has {CLIENTS_PER_SERVICE} clients and
 one token. One shared value changes. Three servers share the cores with the clients.
+The TLS key exchange uses the group P-256.
 
 - `poll` gets the merged document with long polls of 30 s.
 - `report` also reports each revision. After a timeout of 5 s, it retries on another member.

@@ -231,6 +231,8 @@ func main() {
 	flag.Parse()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(contents(*ca))
+	// Some systems prefer P-384, whose handshakes cost four to six times as much.
+	config := &tls.Config{RootCAs: roots, CurvePreferences: []tls.CurveID{tls.CurveP256}}
 	members, secrets := strings.Split(*urls, ","), strings.Fields(string(contents(*tokens)))
 	for i := *first; i < *first+*count; i++ {
 		service := fmt.Sprint("s", i%len(secrets))
@@ -238,7 +240,7 @@ func main() {
 			token: secrets[i%len(secrets)], layers: "prefix=config/base/&prefix=config/" + service + "/"}
 		dialer := net.Dialer{Timeout: 30 * time.Second, Control: shareEphemeralPorts,
 			LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 77, byte(i/250), byte(1+i%250))}}
-		c.http.Transport = &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: roots},
+		c.http.Transport = &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: config.Clone(),
 			MaxIdleConnsPerHost: 4, ForceAttemptHTTP2: true, TLSHandshakeTimeout: 2 * requestTimeout, IdleConnTimeout: 90 * time.Second}
 		switch *loop {
 		case "poll":
@@ -246,7 +248,7 @@ func main() {
 		case "report":
 			go c.reporter()
 		case "clientv3":
-			go c.clientv3(&dialer, &tls.Config{RootCAs: roots})
+			go c.clientv3(&dialer, config.Clone())
 		default:
 			log.Fatalf("unknown loop %q", *loop)
 		}
