@@ -122,7 +122,11 @@ class KvHandlers:
             if self._backend.view.is_stalled and not is_heartbeat:
                 # The general path rejects it.
                 self.range(t.RangeRequest(key), caller, reply)
-            elif not self._backend.reject_if_unavailable(caller, reply):
+            elif self._backend.reject_if_unavailable(caller, reply):
+                return
+            elif self._reads.is_current():
+                self._get_here(key, caller, reply)
+            else:
                 # ``Backend.read``, inlined to avoid creating closures for every get.
                 deadline = self._backend.deadline(caller)
                 self._reads.submit(partial(self._get_here, key, caller, reply, deadline), deadline)
