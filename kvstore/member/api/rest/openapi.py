@@ -57,10 +57,17 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "X-Kvstore-Empty-Prefix": (str, "A prefix that has no keys, percent-encoded; one for each."),
     "X-Kvstore-Rollout": (str, "The rollouts whose candidates a document includes, if any."),
     "X-Kvstore-Lost-Rules": (str, "The rules that keys lost."),
+    "X-Kvstore-Cause-Length": (int, "How many characters of the error precede its advice."),
 }
+_ADVISED: Final = ("X-Kvstore-Cause-Length",)
 _FAILURES: Final = (
     *(
-        Returns(RestError, TAGGED if status in (404, 412) else (), status, reason(status))
+        Returns(
+            RestError,
+            (*TAGGED, *_ADVISED) if status in (404, 412) else _ADVISED,
+            status,
+            reason(status),
+        )
         for status in sorted({*HTTP_STATUS.values(), 405, 408, 412, 413, 415} - {200})
     ),
     Returns(None, (), 421, "The host is not in --host-whitelist.", ("text/plain",)),
