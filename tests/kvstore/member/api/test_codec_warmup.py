@@ -17,14 +17,21 @@ from kvstore.types import (
     TxnResponse,
 )
 
-CODECS = (grpc_decode, grpc_encode, json_decode, json_encode)
+PLANS = (grpc_decode._reader, json_decode._plan, json_encode._plan)
+GENERATED = (grpc_decode._readers, grpc_encode._writers)
+
+
+def count_plans() -> list[int]:
+    return [*(plans.cache_info().misses for plans in PLANS), *map(len, GENERATED)]
 
 
 def test_no_request_waits_for_a_plan() -> None:
-    for codec in CODECS:
-        codec._plan.cache_clear()
+    for plans in PLANS:
+        plans.cache_clear()
+    for functions in GENERATED:
+        functions.clear()
     make_plans()
-    made = [codec._plan.cache_info().misses for codec in CODECS]
+    made = count_plans()
 
     request = TxnRequest([Compare(key=b"a")], [RequestOp(request_put=PutRequest(b"a"))])
     raw = b"\x0a\x03\x1a\x01a\x12\x05\x12\x03\x0a\x01a"
@@ -36,4 +43,4 @@ def test_no_request_waits_for_a_plan() -> None:
     grpc_encode.encode(response)
     json_encode.encode(response)
 
-    assert [codec._plan.cache_info().misses for codec in CODECS] == made
+    assert count_plans() == made
