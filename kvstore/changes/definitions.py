@@ -1,4 +1,4 @@
-"""Turns the options of ``service add`` into one change: the definition, and its layers' marks."""
+"""Turns the options of ``service add`` into a definition, its layers' marks and a secret policy."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
@@ -10,7 +10,9 @@ from kvstore.changes.checks.empty_layers import MARKERS_MAX
 from kvstore.changes.errors import contended
 from kvstore.changes.layout import BASE_LAYER, own_layers
 from kvstore.changes.permissions import forbidden_keys
+from kvstore.changes.secrets_layer import mask, plan_masking
 from kvstore.changes.send import Send
+from kvstore.changes.taken_layers import check_not_taken
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.required_layers import has_keys
 from kvstore.documents.variable_names import SEPARATOR
@@ -42,6 +44,7 @@ class DefinitionOptions(NamedTuple):
         formats: More formats.
         promoted: The promoted layer, or an empty string for none.
         replaces: Ignore the stored definition.
+        is_suggested: The console filled in the layers, so the writer has not named them.
     """
 
     layers: Sequence[str] = ()
@@ -52,6 +55,7 @@ class DefinitionOptions(NamedTuple):
     keep_case: bool | None = None
     expand: bool | None = None
     replaces: bool = False
+    is_suggested: bool = False
 
 
 class DefinitionPlan(NamedTuple):
@@ -59,12 +63,14 @@ class DefinitionPlan(NamedTuple):
 
     Attributes:
         marked: The layers that the change marks as empty on purpose.
+        masked: The layers that get a secret policy, once the batch is written.
         batch: The writes, which require the stored definition to be unchanged.
     """
 
     definition: Definition
     is_new: bool
     marked: list[str]
+    masked: list[str]
     warnings: list[str]
     batch: t.BatchRequest
 
@@ -73,7 +79,8 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     """Combine the options with the stored definition, or else with the standard layout.
 
     Raises:
-        KvError: The result is invalid or lacks a stored layer, or the caller may not read a layer.
+        KvError: The result is invalid or lacks a stored layer, its standard layout has another
+            service's layer, or the caller may not read a layer.
     """
     key = checked_key(name)
     record = next(iter((await send(calls.RANGE, t.RangeRequest(key))).kvs), None)
@@ -81,6 +88,11 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     definition = _combined(name, stored, options)
     if problem := definition.problem():
         raise ErrorKind.INVALID_DEFINITION.detailed(problem)
+    before = _layers_of(record)
+    gained = [it for it in own_layers(name) if it in definition.layers and it not in before]
+    versions = {key: record.mod_revision if record else 0}
+    if gained and (options.is_suggested or not options.layers):
+        versions |= await check_not_taken(send, name, gained)
 
     required = [it for it in definition.layers if it not in definition.optional and HOST not in it]
     empty = [layer for layer in required if await _is_empty(send, layer)]
@@ -93,18 +105,20 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     forbidden = await forbidden_keys(send, own)
     marks = [layer for layer in own if layer not in forbidden]
     warnings = [_empty_warning(layer) for layer in empty if layer.encode() not in marks]
+    secrets = own_layers(name)[-1]
+    masked, unmasked = await plan_masking(send, secrets) if secrets in gained else ([], [])
 
     puts = [t.PutRequest(layer) for layer in marks]
     value = encode_definition(definition)
     if record is None or record.value != value:
         puts.append(t.PutRequest(key, value))
-    versions = {key: record.mod_revision if record else 0} | dict.fromkeys(marks, 0)
+    versions |= dict.fromkeys(marks, 0)
     batch = t.BatchRequest(
         [t.Compare(target=t.CompareTarget.MOD, key=k, mod_revision=v) for k, v in versions.items()],
         [t.RequestOp(request_put=put) for put in puts],
     )
     marked = [layer.decode() for layer in marks]
-    return DefinitionPlan(definition, record is None, marked, warnings, batch)
+    return DefinitionPlan(definition, record is None, marked, masked, warnings + unmasked, batch)
 
 
 async def store_definition(
@@ -112,8 +126,12 @@ async def store_definition(
     name: str,
     options: DefinitionOptions,
     write: Callable[[t.BatchRequest], Awaitable[t.ChangeResponse]],
+    *,
+    dry_run: bool,
 ) -> tuple[DefinitionPlan, t.ChangeResponse]:
     """Plan and write a definition, and plan again if another write comes in between.
+
+    The secret policy follows the write, so that a rejected definition leaves none behind.
 
     Raises:
         KvError: See ``plan_definition``. The write was rejected, or the conflicts did not end.
@@ -122,8 +140,17 @@ async def store_definition(
         plan = await plan_definition(send, name, options)
         response = await write(plan.batch)
         if response.result is None or response.result.succeeded:
+            for layer in () if dry_run else plan.masked:
+                await mask(send, layer)
             return plan, response
     raise contended(checked_key(name))
+
+
+def _layers_of(record: t.KeyValue | None) -> tuple[str, ...]:
+    try:
+        return read_definition(record.value).layers if record else ()
+    except ConfigError:
+        return ()
 
 
 def _stored(name: str, value: bytes) -> Definition:

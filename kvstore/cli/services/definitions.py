@@ -85,9 +85,10 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
     """Define a service, so that its name is enough to read its configuration.
 
     The standard layout is config/base/, config/NAME/, config/NAME-local/ and secrets/NAME/. The
-    last three are marked as empty on purpose if they have no keys yet. With --format files, it
-    omits config/base/. The definition is the key service-definitions/NAME. For an existing service,
-    the options add to its definition; only --replace removes a layer or a format.
+    last three are marked as empty on purpose if they have no keys yet, and an empty secrets/NAME/
+    gets a secret policy. With --format files, the layout omits config/base/. The definition is the
+    key service-definitions/NAME. For an existing service, the options add to its definition; only
+    --replace removes a layer or a format.
     """
     del options["message"]
 
@@ -96,7 +97,7 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
         return make_change(client.transport, change) if batch.success else ChangeResponse()
 
     send = client.transport.invoke
-    plan, _ = run(store_definition(send, name, DefinitionOptions(**options), write))
+    plan, _ = run(store_definition(send, name, DefinitionOptions(**options), write, dry_run=dry_run))
     if plan.batch.success:
         verb = "define" if plan.is_new else "update"
         write_lines(f"would {verb} service {name}" if dry_run else f"{verb}d service {name}")
@@ -105,6 +106,8 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
     _write_table({name: plan.definition})
     for layer in plan.marked:
         write_lines(f"{'would mark' if dry_run else 'marked'} {layer} as empty on purpose")
+    for layer in plan.masked:
+        write_lines(f"{'would mask' if dry_run else 'masked'} {layer} with a secret policy")
     print_warnings(plan.warnings)
 
 

@@ -1,7 +1,7 @@
 """``POST /ui/convert/definition``: plans a definition as ``kvstore service add --replace`` does.
 
 The page shows the plan, and commits its batch through ``/ui/change``. The batch requires the stored
-definition to be unchanged, so it never overwrites a later edit.
+definition to be unchanged, so it never overwrites a later edit. It then masks the planned layers.
 """
 
 import msgspec
@@ -16,10 +16,11 @@ from kvstore.types.definitions import encode_definition
 
 class _Request(DefinitionFields):
     service: str = ""
+    is_suggested: bool = False
 
 
 async def plan(body: bytes, send: Send) -> object:
-    """Return the value to store, the batch that stores it, the layers that it marks, and warnings.
+    """Return the value to store, its batch, the layers to mark and to mask, and warnings.
 
     Raises:
         KvError: The definition is invalid, or the caller may not read one of its layers.
@@ -31,5 +32,6 @@ async def plan(body: bytes, send: Send) -> object:
         "value": encode_definition(planned.definition).decode(),
         "batch": msgspec.Raw(encode(planned.batch)),
         "marked": planned.marked,
+        "masked": planned.masked,
         "warnings": planned.warnings,
     }

@@ -5,7 +5,10 @@ import json
 import pytest
 
 from kvstore import types as t
+from kvstore.changes import taken_layers
 from kvstore.client import op
+from kvstore.types import calls
+from kvstore.types.prefixes import prefix_end
 from tests.rules.changes.site import RejectedError
 
 KEY = "service-definitions/shop"
@@ -139,9 +142,106 @@ def test_marks_pass_a_policy_that_requires_rollouts(site, add):
 
 
 def test_dry_run_stores_nothing(site):
-    assert "would define service shop" in site.cli("service add shop --dry-run")
-    assert site.rest("PUT", "/v1/service-definitions/shop?dry_run")["marked"] == OWN
+    output = site.cli("service add shop --dry-run")
+    assert "would define service shop" in output
+    assert "would mask secrets/shop/" in output
+    plan = site.rest("PUT", "/v1/service-definitions/shop?dry_run")
+    assert (plan["marked"], plan["masked"]) == (OWN, ["secrets/shop/"])
     assert site.contents() == {}
+    assert policies(site) == []
+
+
+def policies(site):
+    listed = site.client.call(calls.POLICY_LIST, t.PolicyListRequest(b"secrets/"))
+    return listed.policies
+
+
+@pytest.mark.parametrize("fields", [{}, {"optional": OWN[2:]}, {"layers": OWN}])
+def test_new_secrets_layer_is_masked(site, add, fields):
+    assert "not masked" not in add(**fields)
+    site.db.put("secrets/shop/password", "hunter2")
+    assert "hunter2" not in site.cli("history secrets/shop/password")
+    assert policies(site) == [t.Policy(b"secrets/shop/", secret=True)]
+
+
+def test_masking_keeps_the_other_rules(site, add):
+    site.client.policy_set(t.Policy(b"secrets/shop/", keep_versions=3), may_be_empty=True)
+    site.client.put(b"secrets/shop/", b"")
+    add()
+    assert policies(site) == [t.Policy(b"secrets/shop/", keep_versions=3, secret=True)]
+
+
+def test_masked_layer_gets_no_second_policy(site, add):
+    site.client.policy_set(t.Policy(b"secrets/", secret=True))
+    assert "not masked" not in add()
+    assert policies(site) == [t.Policy(b"secrets/", secret=True)]
+
+
+def test_layer_with_keys_is_not_masked(site, add):
+    site.db.put("secrets/shop/key.pem", "key")
+    assert "kvstore policy set secrets/shop/ --secret" in add()
+    assert policies(site) == []
+
+
+def test_removed_policy_stays_removed(site, add):
+    add()
+    site.cli("policy delete secrets/shop/ --force")
+    add()
+    add(replace=True)
+    assert policies(site) == []
+
+
+def test_rejected_definition_leaves_no_policy(site, add):
+    policy = t.Policy(b"service-definitions/", require_message=True)
+    site.client.policy_set(policy, may_be_empty=True)
+    with pytest.raises(RejectedError, match="message"):
+        add()
+    assert policies(site) == []
+
+
+def test_writer_without_other_permissions_gets_the_advice_and_the_check(site):
+    for name in ("root", "ci"):
+        site.client.user_add(name, "pw")
+    site.client.role_add("ci")
+    for name in ("root", "ci"):
+        site.client.user_grant_role(name, name)
+    for prefix in (b"config/", b"secrets/", KEY.encode()):
+        site.client.role_grant_permission(
+            "ci", t.PermissionType.READWRITE, prefix, prefix_end(prefix)
+        )
+    site.client.auth_enable()
+    output = site.cli("--user ci:pw service add shop")
+    assert "defined service shop" in output
+    assert "you may not set its policy" in output
+    assert "kvstore policy set secrets/shop/ --secret" in output
+    with pytest.raises(RejectedError, match="service shop already reads"):
+        site.cli("--user ci:pw service add shop-local")
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), [("shop", "shop-local"), ("shop-local", "shop"), ("shop", "base")]
+)
+def test_standard_layout_does_not_take_another_layer(site, add, monkeypatch, first, second):
+    monkeypatch.setattr(taken_layers, "PAGE_DEFINITIONS", 1)
+    site.client.put(b"service-definitions/invalid", b"[]")
+    add(first)
+    before = site.contents(), policies(site)
+    with pytest.raises(RejectedError, match=rf"service {first} already reads.*--prefix"):
+        add(second)
+    assert (site.contents(), policies(site)) == before
+    add(second, layers=[f"config/{second}/"])
+    assert f"service-definitions/{second}" in site.contents()
+
+
+def test_similar_names_and_shared_layers_are_accepted(site, add):
+    add()
+    add("shop-staging")
+    add("shop-worker", layers=OWN)
+    add("blog-local")
+    add()
+    add(replace=True)
+    assert len(site.contents("service-definitions/")) == 4
+    assert stored(site)["layers"] == ["config/base/", *OWN]
 
 
 WRITES = {

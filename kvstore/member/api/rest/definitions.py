@@ -39,7 +39,7 @@ class DefinitionFields(Body):
 
 
 class ServiceDefinition(msgspec.Struct):
-    """A service's definition. `marked` lists the layers that were marked as empty on purpose."""
+    """A definition, with the layers that were `marked` as empty, or `masked` by a new policy."""
 
     revision: int
     dry_run: bool
@@ -52,6 +52,7 @@ class ServiceDefinition(msgspec.Struct):
     keep_case: bool
     expand: bool
     marked: list[str]
+    masked: list[str]
     warnings: list[str]
 
 
@@ -88,7 +89,7 @@ class RestDefinitions(Handlers):
         name = decode_key(request.path).decode(errors="replace")
         body = decode_body(request.body or b"{}", DefinitionFields)
         options = DefinitionOptions(**msgspec.structs.asdict(body), replaces=query.replace)
-        plan, result = await store_definition(send, name, options, write)
+        plan, result = await store_definition(send, name, options, write, dry_run=query.dry_run)
         return json_response(
             ServiceDefinition(
                 result.revision,
@@ -96,6 +97,7 @@ class RestDefinitions(Handlers):
                 name,
                 **msgspec.structs.asdict(plan.definition),
                 marked=plan.marked,
+                masked=plan.masked,
                 warnings=[*plan.warnings, *result.warnings],
             )
         )

@@ -323,6 +323,14 @@ async def test_simultaneous_definitions_of_one_service_all_succeed(cluster: Clus
     assert {"yaml", "env"} <= set(stored["formats"])
 
 
+@scenario(1)
+async def test_only_one_of_two_overlapping_layouts_is_added(cluster: Cluster) -> None:
+    await ready(cluster)
+    paths = ("/v1/service-definitions/shop", "/v1/service-definitions/shop-local")
+    puts = (RestClient(cluster[n])("PUT", path, b"") for n, path in enumerate(paths))
+    assert sum(each.status == 200 for each in await asyncio.gather(*puts)) == 1
+
+
 @scenario(1, size=1)
 async def test_second_undo_refers_to_the_change_that_was_last_when_it_arrived(
     cluster: Cluster,

@@ -1,12 +1,12 @@
 // Adding a service, and editing or removing its definition. The member plans each definition.
 
-import { bytesOf, equal, fromBase64, printable, textOf } from "../lib/bytes.js";
+import { bytesOf, equal, fromBase64, printable, textOf, toBase64 } from "../lib/bytes.js";
 import { batchOf, commitChange, planChange, rejectionError } from "../lib/change.js";
 import { DEFAULTS, STAGING, commonLayers, definitionKey, parseDefinition, readDefinition, renamed } from "../lib/definitions.js";
 import { fill, h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { ApiError, fetchJson } from "../lib/http.js";
-import { readPolicies } from "../lib/policies.js";
+import { policyOf, readPolicies, setPolicy } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { can, teams } from "../lib/session.js";
 import { get } from "../lib/store.js";
@@ -59,7 +59,7 @@ export async function openForm({ view, route, signal, title, guard }) {
 
   async function save() {
     const chosen = name.value.trim();
-    const planned = await planDefinition(chosen, fields.value(), signal);
+    const planned = await planDefinition(chosen, { ...fields.value(), is_suggested: Boolean(template) && !isEdited }, signal);
     const current = await readDefinition(chosen, signal);
     if (current && isNew) throw problem(`The service ${chosen} is already defined`, "Choose another name, or edit its definition on its page.");
     if (current?.revision !== base?.revision) {
@@ -68,6 +68,7 @@ export async function openForm({ view, route, signal, title, guard }) {
     }
     if (planned.batch.success && !(await storeDefinition(chosen, planned, current, signal))) return;
     isSaved = true;
+    await maskLayers(planned.masked);
     navigate(template?.promoted ? compareLink(service, chosen) : serviceLink(chosen));
   }
 
@@ -146,16 +147,31 @@ async function planDefinition(service, fields, signal) {
 }
 
 /**
+ * Set the secret policies of a stored definition's plan. Leaving the page does not cancel that.
+ * @param {string[]} layers
+ */
+async function maskLayers(layers) {
+  for (const layer of layers) {
+    try {
+      await setPolicy(policyOf({ prefix: toBase64(bytesOf(layer)), secret: true }), { signal: undefined });
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      throw problem(`The definition was saved, but ${layer} is not masked`, `${sentence(error.detail || error.message)} Add its secret policy on the service's page.`);
+    }
+  }
+}
+
+/**
  * Confirm and store a planned definition. Return whether it was stored.
  * @param {string} name
  * @param {Message} planned
  * @param {Stored | null} before
  * @param {AbortSignal} signal
  */
-function storeDefinition(name, { value, batch, marked, warnings }, before, signal) {
+function storeDefinition(name, { value, batch, marked, masked, warnings }, before, signal) {
   const { layers, optional, promoted } = parseDefinition(value) ?? DEFAULTS;
   /** @param {string} layer */
-  const notes = (layer) => [layer === promoted && "promoted", optional.includes(layer) && "optional", marked.includes(layer) && "marked as empty until it has keys"].filter(Boolean);
+  const notes = (layer) => [layer === promoted && "promoted", optional.includes(layer) && "optional", marked.includes(layer) && "marked as empty until it has keys", masked.includes(layer) && "gets a secret policy"].filter(Boolean);
   const list = h("ol", { "aria-label": "Layers" }, layers.map((layer) => h("li", {}, h("span.mono", {}, printable(layer)), " ", h("span.quiet", {}, notes(layer).join(", ")))));
   const entry = { key: definitionKey(name), before, after: { value: bytesOf(value) } };
   const diff = before ? [valueDiff(laidOut(before.value), laidOut(entry.after.value)), h("p", {}, "Running instances keep their layers until they restart.")] : null;
