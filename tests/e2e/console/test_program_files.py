@@ -153,7 +153,7 @@ def test_import_warns_as_apply_does(open_page: OpenPage, url: str, member: Clien
     expect(main).to_contain_text("does not update app/app.yml")
     for form in ("zip", "tar"):
         choose_file(page, f"app.{form}", archive_of(form, {"open": 0o644, form: 0o600}))
-        expect(main).to_contain_text(f"kvstore policy set app/{form} --secret")
+        expect(main).to_contain_text(f"add a secret policy on app/{form} under Policies")
     choose_file(page, "secret.key", private_key().encode())
     expect(main).to_contain_text("app/secret.key")
     button(page, "Value").click()

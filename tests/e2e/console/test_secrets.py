@@ -156,7 +156,7 @@ def test_another_spelling_of_a_secret_needs_consent(page: Page, db: Store) -> No
     page.get_by_label("Value", exact=True).fill("hunter9")
     page.keyboard.press("Control+Enter")
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("kvstore policy set app/secret.password --secret")
+    expect(dialog).to_contain_text("add a secret policy on app/secret.password under Policies")
     save = dialog.get_by_role("button", name=re.compile("Save|Create"))
     expect(save).to_be_disabled()
     dialog.get_by_label("Unmask secrets").check()

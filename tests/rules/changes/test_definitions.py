@@ -219,12 +219,12 @@ def test_writer_without_other_permissions_gets_the_advice_and_the_check(site):
 
 
 @pytest.mark.parametrize(
-    ("first", "second"), [("shop", "shop-local"), ("shop-local", "shop"), ("shop", "base")]
+    ("first", "second"), [("shop", "shop-local"), ("shop-local", "shop"), ("shop", "common")]
 )
 def test_standard_layout_does_not_take_another_layer(site, add, monkeypatch, first, second):
     monkeypatch.setattr(taken_layers, "PAGE_DEFINITIONS", 1)
     site.client.put(b"service-definitions/invalid", b"[]")
-    add(first)
+    add(first, layers=["config/common/"] if second == "common" else [])
     before = site.contents(), policies(site)
     with pytest.raises(RejectedError, match=rf"service {first} already reads.*--prefix"):
         add(second)

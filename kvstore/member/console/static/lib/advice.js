@@ -1,7 +1,8 @@
 // What to do about an error in the console, by its kind; see docs/reference/errors.md.
 //
 // The advice of the server names flags, commands and headers. It keeps that apart from the cause (`KvError.advise`), so
-// the console shows the cause with the advice below.
+// the console shows the cause with the advice below. Warnings, stored rollback reasons and the errors of a plan are plain
+// text, so their advice is reworded.
 
 const REJECTED = "This change is rejected";
 const FORCE = "To write it anyway, select “Force this change”.";
@@ -34,6 +35,29 @@ const ADVICE = {
 };
 
 /**
+ * Advice for commands in plain text, and its equivalent here. See tests/e2e/console/test_advice.py.
+ * @type {Array<[RegExp, string]>}
+ */
+const REWORDINGS = [
+  [/run as root or its admin: kvstore policy set (.+?) --secret/g, "root or its admin can add a secret policy on $1 under Policies"],
+  [/first run: kvstore del .+/g, "delete that secret first"],
+  [/use 'kvstore put' or 'kvstore edit' on /g, "edit the key "],
+  [/mark it as empty on purpose: kvstore put (.+) ''/g, "mark it as empty on purpose with an empty key named $1"],
+  [/use 'kvstore cp --prefix'/g, "choose Copy in the prefix's menu"],
+  [/run 'kvstore policy set PREFIX --require-message' for each/g, "edit each of those policies"],
+  [/repeat --keep-history for each/g, "set a limit in each of those policies"],
+  [/bypass it with --emergency/g, "bypass it as an emergency change"],
+  [/\(if intended, use --ignore (\w+)\)/g, "(if intended, select “Ignore $1” when you start the rollout)"],
+  [/, and --require-traffic is set/g, ", and the rollout requires traffic"],
+];
+
+/**
+ * Replace the flags and commands that a text from the server advises with the console's controls.
+ * @param {string} text
+ */
+export const reworded = (text) => REWORDINGS.reduce((result, [advice, here]) => result.replace(advice, here), text);
+
+/**
  * @typedef {object} Failure an error or a `Rejection`
  * @property {string} [kind]
  * @property {string} [message]
@@ -54,7 +78,7 @@ export const titleOf = (kind) => (Object.hasOwn(ADVICE, kind) ? ADVICE[kind][0] 
  */
 export function reasonOf({ kind = "", message = "", hint = "", is_forceable: isForceable, needs_unmask: needsUnmask }) {
   const isDenial = kind === "permission_denied";
-  const cause = message.replace(isDenial ? /^etcdserver: permission denied(: )?/ : /^(kvstore|etcdserver): /, "");
+  const cause = reworded(message).replace(isDenial ? /^etcdserver: permission denied(: )?/ : /^(kvstore|etcdserver): /, "");
   const advice = titleOf(kind) ? [isDenial && hint, ADVICE[kind][1]] : [hint];
   const parts = [cause, ...advice, isForceable && FORCE, needsUnmask && UNMASK].filter(Boolean).map(String);
   return parts.map((part, index) => (index < parts.length - 1 && !part.endsWith(".") ? `${part}.` : part)).join(" ");

@@ -41,12 +41,14 @@ export function reconnect() {
   for (const connection of restartable) connection.abort();
 }
 
-/** The kinds of etcd's errors that the console tells apart. Responses of etcd's API have only the message. */
+/** The kinds that the console tells apart among the errors under /v3/, which omit a kind that their message identifies. */
 const ETCD_KINDS = new Map([
   ["etcdserver: mvcc: required revision has been compacted", "compacted"],
   ["etcdserver: permission denied", "permission_denied"],
   ["etcdserver: role name not found", "role_not_found"],
   ["etcdserver: user name not found", "user_not_found"],
+  ["kvstore: invalid policy", "invalid_policy"],
+  ["kvstore: the policy change needs force", "policy_needs_force"],
 ]);
 
 /** Details may follow one of etcd's messages, after a colon. */

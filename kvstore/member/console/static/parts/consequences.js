@@ -2,7 +2,7 @@
 //
 // An action is {path, json} for the /v3 call that is about to be made, or {request} for a change to keys.
 
-import { reasonOf } from "../lib/advice.js";
+import { reasonOf, reworded } from "../lib/advice.js";
 import { fromBase64 } from "../lib/bytes.js";
 import { planChange } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
@@ -19,7 +19,7 @@ const ASKED_KINDS = ["rollout", "aborts_rollout", "message_required", "rollout_r
 const REJECTING = [400, 403, 409, 412, 413, 422];
 
 function warningList(warnings) {
-  const list = h("ul.violations", { "aria-label": "Warnings" }, warnings.map((warning) => h("li", {}, warning)));
+  const list = h("ul.violations", { "aria-label": "Warnings" }, warnings.map((warning) => h("li", {}, reworded(warning))));
   return warnings.length ? h("div.problem.warning", {}, h("strong", {}, "Warning"), list) : null;
 }
 

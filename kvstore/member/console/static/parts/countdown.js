@@ -31,29 +31,30 @@ export function updateCountdowns(part, signal, onUpdate = () => {}) {
     const ids = Array.from(new Set(times().map((time) => time.dataset.lease))).slice(0, IDS_MAX);
     if (!ids.length) return;
     for (const lease of Array.from(known.keys())) if (!ids.includes(lease)) known.delete(lease);
-    const { leases } = await fetchJson("GET", `/v1/leases?ids=${ids.join()}`, { signal });
+    const { leases, skipped } = await fetchJson("GET", `/v1/leases?ids=${ids.join()}`, { signal });
     const result = new Map(leases.map((lease) => [lease.id, lease]));
     // The callback may rebuild rows, so set the times afterward.
     await onUpdate(result);
-    for (const time of times()) if (ids.includes(time.dataset.lease)) set(time, result.get(time.dataset.lease));
+    for (const time of times()) if (ids.includes(time.dataset.lease)) set(time, result.get(time.dataset.lease), skipped ? "unknown" : "expired");
   });
   const timer = setInterval(() => times().forEach(show), TICK_MS);
   signal.addEventListener("abort", () => clearInterval(timer));
   return poller;
 }
 
-function set(time, lease) {
-  const result = { ends: lease ? Date.now() + 1000 * lease.ttl_seconds : 0, granted: lease?.granted_seconds ?? 0 };
+/** `absence` labels a lease that is not listed. The list also omits one that holds a key which the user may not read. */
+function set(time, lease, absence) {
+  const result = { ends: lease ? Date.now() + 1000 * lease.ttl_seconds : 0, granted: lease?.granted_seconds ?? 0, absence };
   known.set(time.dataset.lease, result);
   Object.assign(time.dataset, result);
   show(time);
 }
 
 function show(time) {
-  const { ends, granted } = time.dataset;
+  const { ends, granted, absence } = time.dataset;
   if (ends === undefined) return;
   const left = Math.max(0, Math.round((Number(ends) - Date.now()) / 1000));
   const [gauge, label] = time.children;
   gauge.firstChild.style.setProperty("width", `${Math.min(100, (100 * left) / (Number(granted) || 1))}%`);
-  setText(label, Number(ends) ? (left ? duration(left) : "expiring") : "expired");
+  setText(label, Number(ends) ? (left ? duration(left) : "expiring") : absence);
 }

@@ -1,5 +1,6 @@
 // Toast notifications, which screen readers announce, and inline errors.
 
+import { reworded } from "../lib/advice.js";
 import { fill, h } from "../lib/dom.js";
 
 const SHOWN_MS = 6000;
@@ -21,13 +22,13 @@ export function errorBox(error) {
     "div.problem",
     { role: "alert" },
     h("strong", {}, error.message),
-    error.detail ? h("p", {}, error.detail) : null,
+    error.detail ? h("p", {}, reworded(error.detail)) : null,
   );
 }
 
 /** Render warnings; null if there are none. */
 export function warningBox(warnings) {
-  return warnings.length ? h("div.problem.warning", {}, h("strong", {}, warnings.length > 1 ? "Warnings" : "Warning"), warnings.map((text) => h("p", {}, text))) : null;
+  return warnings.length ? h("div.problem.warning", {}, h("strong", {}, warnings.length > 1 ? "Warnings" : "Warning"), warnings.map((text) => h("p", {}, reworded(text)))) : null;
 }
 
 /** Run `work` and show any error in `container`. Aborts are ignored. */

@@ -1,5 +1,6 @@
 // One revision in a list: its author, message and time, and the diff of each key.
 
+import { reworded } from "../lib/advice.js";
 import { bytesField, printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
@@ -43,7 +44,7 @@ function rolloutResult(entry) {
   if (!entry.rollout) return null;
   const { state, reason } = entry.rollout;
   if (wasWritten(entry)) return [" ", h("span.badge.good", {}, ROLLOUT_RESULTS[state])];
-  return [" ", h("span.badge.bad", {}, ROLLOUT_RESULTS[state]), h("span.quiet.name", {}, ` Not written${reason ? `: ${printable(reason)}` : "."}`)];
+  return [" ", h("span.badge.bad", {}, ROLLOUT_RESULTS[state]), h("span.quiet.name", {}, ` Not written${reason ? `: ${printable(reworded(reason))}` : "."}`)];
 }
 
 function changeLine(change, entry, { policies, signal, hidesValues }) {

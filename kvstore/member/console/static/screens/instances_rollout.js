@@ -1,5 +1,6 @@
 // Rollouts on the Instances screen: steps, canaries and candidate values.
 
+import { reworded } from "../lib/advice.js";
 import { bytesField, pathOf, printable } from "../lib/bytes.js";
 import { fill, h, setText } from "../lib/dom.js";
 import { count, duration, plural } from "../lib/format.js";
@@ -73,7 +74,7 @@ function verdict({ state, verdict: name, reason, waiting, unjudged }) {
     "div",
     {},
     name ? h("p", {}, `${label}: `, h("strong", {}, name), waiting ? `; ${printable(waiting)}` : "") : null,
-    reason && !isWithdrawn ? h("p.quiet", {}, printable(reason)) : null,
+    reason && !isWithdrawn ? h("p.quiet", {}, printable(reworded(reason))) : null,
     unjudged ? h("p.warning", {}, `Warning: ${printable(unjudged)}`) : null,
   );
 }
@@ -116,7 +117,7 @@ export function endedRow(rollout) {
       h("a.mono", { href: link("keys", prefix) }, prefixName(prefix)),
       [
         h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result + endedBy(rollout))),
-        reason && rollout.state !== "committed" ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
+        reason && rollout.state !== "committed" ? h("pre.reason", {}, reworded(reason), isQuoted ? "" : `: ${rejection.error}`) : null,
         verdict(rollout),
       ],
       [author(rollout), approval(rollout)],

@@ -1,6 +1,6 @@
 // The form that creates or edits a policy. Existing values are checked before it is saved.
 
-import { reasonOf } from "../lib/advice.js";
+import { reasonOf, reworded } from "../lib/advice.js";
 import { fill, h } from "../lib/dom.js";
 import { decodeText } from "../lib/files/decode.js";
 import { size } from "../lib/format.js";
@@ -139,7 +139,7 @@ export class PolicyForm {
   async #check(policy = this.#policy()) {
     fill(this.report, h("p.quiet", {}, "Checking existing values"));
     const report = await this.#preview(policy);
-    const losses = [...report.losses, ...report.warnings].map((text) => h("p", {}, text));
+    const losses = [...report.losses, ...report.warnings.map(reworded)].map((text) => h("p", {}, text));
     if (!report.violations.length) {
       fill(this.report, h("p.good", {}, "No existing value violates this policy."), losses);
       return report;
@@ -163,7 +163,7 @@ export class PolicyForm {
     if (warnings.length && !(await confirm(`Save the policy of ${prefixName(policy.prefix)}?`, warnings, "Save", { danger: true }))) return;
     await this.#send(policy, { force: force || needsForce });
     this.initial = rulesText(this.#policy());
-    notify(["Policy saved", ...notes].join(". "));
+    notify(["Policy saved", ...notes.map(reworded)].join(". "));
     navigate(link("policies", policy.prefix, { do: "show" }));
   }
 

@@ -7,7 +7,8 @@ import { count, plural } from "../lib/format.js";
 import { SERVICES } from "../lib/instances.js";
 import { link } from "../lib/router.js";
 import { readServices, serviceStatus, serviceTone } from "../lib/services.js";
-import { command, curl } from "../lib/snippets.js";
+import { teams } from "../lib/session.js";
+import { command, curl, shell } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
 import { denied } from "../parts/denied.js";
 import { poll } from "../parts/poll.js";
@@ -81,6 +82,6 @@ function serviceRow(summary) {
 function none() {
   return emptyState(
     h("p", {}, "There are no services yet. ", mayAdd() ? "Add one to give it a configuration. " : "", "To register any program for as long as it runs:"),
-    h("pre", {}, command("service register", ["--name=web", "--address=127.0.0.1:9000"], "python3", "-m", "http.server", "9000")),
+    h("pre", {}, command("service register", [`--name=${shell(`${teams()[0] ?? ""}web`)}`, "--address=127.0.0.1:9000"], "python3", "-m", "http.server", "9000")),
   );
 }
