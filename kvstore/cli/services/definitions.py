@@ -97,7 +97,9 @@ def add(client: Client, name: str, *, force: bool, dry_run: bool, **options: Any
         return make_change(client.transport, change) if batch.success else ChangeResponse()
 
     send = client.transport.invoke
-    plan, _ = run(store_definition(send, name, DefinitionOptions(**options), write, dry_run=dry_run))
+    plan, _ = run(
+        store_definition(send, name, DefinitionOptions(**options), write, dry_run=dry_run)
+    )
     if plan.batch.success:
         verb = "define" if plan.is_new else "update"
         write_lines(f"would {verb} service {name}" if dry_run else f"{verb}d service {name}")
