@@ -6,7 +6,10 @@ import pytest
 
 from kvstore import types as t
 from kvstore.changes import taken_layers
+from kvstore.changes.secrets_layer import plan_masking
 from kvstore.client import op
+from kvstore.client.lowlevel import run
+from kvstore.errors import Code, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import prefix_end
 from tests.rules.changes.site import RejectedError
@@ -181,6 +184,14 @@ def test_layer_with_keys_is_not_masked(site, add):
     site.db.put("secrets/shop/key.pem", "key")
     assert "kvstore policy set secrets/shop/ --secret" in add()
     assert policies(site) == []
+
+
+def test_server_without_policies_gets_a_warning():
+    async def etcd(*_):
+        raise KvError(Code.UNIMPLEMENTED, "unknown service")
+
+    warning = "secrets/shop/ is not masked, because this server has no policies"
+    assert run(plan_masking(etcd, "secrets/shop/")) == ([], [warning])
 
 
 def test_removed_policy_stays_removed(site, add):
