@@ -22,6 +22,7 @@ from kvstore.member.config.unsupported import UNSUPPORTED
 from kvstore.shared.runtime.file_checks import reread
 from kvstore.shared.runtime.hangup import surviving_hangup
 from kvstore.shared.runtime.pinned_modules import pin_server_modules
+lazy from kvstore.member.console.static_files import packaged_files
 lazy from kvstore.member.dry_run import startup_errors
 
 _log = logging.getLogger("kvstore.serve")
@@ -132,6 +133,7 @@ def _run(
     from kvstore.member.daemon import run  # noqa: PLC0415 - must load before the freeze
 
     pin_server_modules()
+    packaged_files()
     gc.freeze()
     gc.enable()
     with asyncio.Runner(loop_factory=loop_factory()) as runner:

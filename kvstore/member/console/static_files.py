@@ -1,9 +1,7 @@
 """The console's static files, with their caching and security headers."""
 
 import hashlib
-import os
-from collections.abc import Iterator
-from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -66,25 +64,25 @@ class PageFile(NamedTuple):
 
 
 class Files:
-    """A snapshot of the static files, taken when the page was last loaded.
-
-    The snapshot keeps all files at one version while the package is upgraded under a running node.
+    """The static files, read once, so that an upgrade on disk does not change a member's console.
 
     Args:
         directory: The directory that contains ``index.html``.
     """
 
-    def __init__(self, directory: Path = DIRECTORY) -> None:
-        self._directory = directory
-        self._seen: list[tuple[str, int, int]] = []
-        self._files: dict[str, PageFile] = {}
+    def __init__(self, directory: Path) -> None:
+        self._files = {
+            path.relative_to(directory).as_posix(): _file(path)
+            for path in directory.rglob("*")
+            if path.suffix in TYPES and path.stat().st_size <= FILE_BYTES_MAX
+        }
 
     def respond(self, path: str, headers: MultiMapping[str]) -> HttpResponse:
         """Return the response for a file.
 
         Args:
-            path: The decoded path after ``/ui/``; empty for the index. It is only looked up in the
-                snapshot, so it cannot escape the directory.
+            path: The decoded path after ``/ui/``; empty for the index. It is only looked up in
+                memory, so it cannot escape the directory.
             headers: The request headers.
 
         Raises:
@@ -97,30 +95,11 @@ class Files:
             return HttpResponse(b"", None, 304, file.head)
         return HttpResponse(file.body, None, 200, file.head)
 
-    def is_outdated(self, path: str) -> bool:
-        """Check whether to ``refresh`` first. Each page load starts a new snapshot."""
-        return not path or not self._files
 
-    def refresh(self) -> None:
-        """Reload the files if any changed and the set is complete. This blocks."""
-        # Files can be missing during an upgrade; keep the old snapshot in that case.
-        with suppress(OSError):
-            seen = sorted(_scan(str(self._directory), ""))
-            if seen != self._seen and any(name == _INDEX for name, _, _ in seen):
-                self._files = {name: _file(self._directory / name) for name, _, _ in seen}
-                self._seen = seen
-
-
-def _scan(directory: str, prefix: str) -> Iterator[tuple[str, int, int]]:
-    """Yield the name, modification time and size of each file under a directory."""
-    with os.scandir(directory) as entries:
-        for entry in entries:
-            if entry.is_dir():
-                yield from _scan(entry.path, f"{prefix}{entry.name}/")
-            elif os.path.splitext(entry.name)[1] in TYPES:
-                stat = entry.stat()
-                if stat.st_size <= FILE_BYTES_MAX:
-                    yield prefix + entry.name, stat.st_mtime_ns, stat.st_size
+@cache
+def packaged_files() -> Files:
+    """Return this release's files. A member calls this before it serves."""
+    return Files(DIRECTORY)
 
 
 def _file(path: Path) -> PageFile:

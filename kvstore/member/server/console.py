@@ -1,6 +1,5 @@
 """The web console's routes under ``/ui/``."""
 
-import asyncio
 from functools import partial
 from typing import Final
 
@@ -21,7 +20,7 @@ from kvstore.member.console.queries import JSON_HEAD, Queries
 from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSettings
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
 from kvstore.member.console.sign_in import ConsoleSignIn
-from kvstore.member.console.static_files import GUARDS, Files
+from kvstore.member.console.static_files import GUARDS, packaged_files
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
@@ -46,7 +45,7 @@ class Console:
         callers: RequestCallers,
     ) -> None:
         self._is_enabled = settings.is_enabled
-        self._files = Files()
+        self._files = packaged_files()
         self._converter = Converter()
         self._queries = Queries(service)
         self._backend = service.handlers.backend
@@ -90,10 +89,7 @@ class Console:
         return Whole(HttpResponse(b"", None, 302, f"Location: {UI}/\r\n".encode() + GUARDS))
 
     async def _file(self, request: web.Request) -> web.StreamResponse:
-        path = request.match_info["path"]
-        if self._files.is_outdated(path):
-            await asyncio.to_thread(self._files.refresh)
-        return Whole(self._files.respond(path, request.headers))
+        return Whole(self._files.respond(request.match_info["path"], request.headers))
 
     async def _handle_session(self, request: web.Request) -> web.StreamResponse:
         if request.method in ("GET", "HEAD"):

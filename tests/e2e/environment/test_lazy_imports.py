@@ -150,6 +150,7 @@ def test_upgraded_member_loads_its_own_features(
             resource.prlimit(program.pid, resource.RLIMIT_NOFILE, (3, 3))
         status, text = request("POST", "/ui/convert/parse?name=a.yaml&prefix=a/", "size: 1")
         assert status == 200, text
+        assert request("GET", "/ui/")[0] == request("GET", "/ui/main.js")[0] == 200
         assert request("GET", "/openapi.json")[0] == 200
         assert request("GET", "/metrics")[0] == 200
         status, text = request("PUT", "/v1/config?prefix=app/&dry_run=true", "size: 2", "yaml")

@@ -1,6 +1,5 @@
 """Tests for the console's static files."""
 
-import os
 import shutil
 
 import pytest
@@ -26,22 +25,12 @@ def page(tmp_path):
     return directory
 
 
-def opened(directory):
-    """Return the files as of a page load."""
-    files = Files(directory)
-    assert files.is_outdated("main.js")
-    files.refresh()
-    assert files.is_outdated("")
-    assert not files.is_outdated("main.js")
-    return files
-
-
 def head_of(response):
     return dict(line.split(": ", 1) for line in response.head.decode().splitlines())
 
 
 def test_files_have_a_media_type_and_are_revalidated(page):
-    files = opened(page)
+    files = Files(page)
     for path, kind, body in (
         ("", "text/html; charset=utf-8", b"<!doctype html>"),
         ("index.html", "text/html; charset=utf-8", b"<!doctype html>"),
@@ -75,12 +64,12 @@ def test_files_have_a_media_type_and_are_revalidated(page):
 )
 def test_only_known_files_are_served(page, path):
     with pytest.raises(HttpStatusError) as raised:
-        opened(page).respond(path, NOTHING)
+        Files(page).respond(path, NOTHING)
     assert raised.value.status == 404
 
 
 def test_security_headers_block_foreign_scripts_and_framing(page):
-    head = head_of(opened(page).respond("", NOTHING))
+    head = head_of(Files(page).respond("", NOTHING))
     policy = dict(rule.split(" ", 1) for rule in head["Content-Security-Policy"].split("; "))
     assert policy["default-src"] == policy["frame-ancestors"] == policy["base-uri"] == "'none'"
     assert {policy[name] for name in ("script-src", "style-src", "connect-src")} == {"'self'"}
@@ -89,23 +78,13 @@ def test_security_headers_block_foreign_scripts_and_framing(page):
     assert head["Cross-Origin-Opener-Policy"] == "same-origin"
 
 
-def test_refresh_picks_up_complete_changes_only(page):
-    files = opened(page)
+def test_upgrade_on_disk_changes_no_file(page):
+    files = Files(page)
     (page / "main.js").write_text("stop()")
-    (page / "new.js").write_text("new()")
     assert files.respond("main.js", NOTHING).body == b"go()"
-    files.refresh()
-    assert files.respond("main.js", NOTHING).body == b"stop()"
-    assert files.respond("new.js", NOTHING).body == b"new()"
-    # Files go missing briefly during an upgrade.
-    os.remove(page / "index.html")
-    os.remove(page / "main.js")
-    files.refresh()
-    assert files.respond("main.js", NOTHING).body == b"stop()"
     shutil.rmtree(page)
-    files.refresh()
     assert files.respond("", NOTHING).status == 200
 
 
 def test_packaged_index_is_served():
-    assert opened(DIRECTORY).respond("", NOTHING).body.lower().startswith(b"<!doctype html>")
+    assert Files(DIRECTORY).respond("", NOTHING).body.lower().startswith(b"<!doctype html>")
