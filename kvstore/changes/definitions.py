@@ -1,6 +1,6 @@
 """Turns the options of ``service add`` into a definition, its layers' marks and a secret policy."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -44,7 +44,7 @@ class DefinitionOptions(NamedTuple):
         formats: More formats.
         promoted: The promoted layer, or an empty string for none.
         replaces: Ignore the stored definition.
-        is_suggested: The console filled in the layers, so the writer has not named them.
+        suggested: The layers that the console filled in, so the writer has not named them.
     """
 
     layers: Sequence[str] = ()
@@ -55,7 +55,7 @@ class DefinitionOptions(NamedTuple):
     keep_case: bool | None = None
     expand: bool | None = None
     replaces: bool = False
-    is_suggested: bool = False
+    suggested: Collection[str] = ()
 
 
 class DefinitionPlan(NamedTuple):
@@ -91,8 +91,9 @@ async def plan_definition(send: Send, name: str, options: DefinitionOptions) -> 
     before = _layers_of(record)
     gained = [it for it in own_layers(name) if it in definition.layers and it not in before]
     versions = {key: record.mod_revision if record else 0}
-    if gained and (options.is_suggested or not options.layers):
-        versions |= await check_not_taken(send, name, gained)
+    suggested = [it for it in definition.layers if it in options.suggested and it not in before]
+    if unnamed := suggested if options.layers else gained:
+        versions |= await check_not_taken(send, name, unnamed)
 
     required = [it for it in definition.layers if it not in definition.optional and HOST not in it]
     empty = [layer for layer in required if await _is_empty(send, layer)]

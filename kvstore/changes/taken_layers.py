@@ -37,6 +37,16 @@ async def check_not_taken(send: Send, name: str, layers: Collection[str]) -> dic
     return versions
 
 
+async def layers_of_others(send: Send, name: str) -> set[str]:
+    """Return the layers of all other services, or none unless the caller may list them."""
+    layers: set[str] = set()
+    async for record in _definitions(send):
+        if record.key != definition_key(name):
+            with suppress(ConfigError):
+                layers.update(read_definition(record.value).layers)
+    return layers
+
+
 async def _definitions(send: Send) -> AsyncIterator[t.KeyValue]:
     start, end = DEFINITIONS, prefix_end(DEFINITIONS)
     while page := await _read(send, t.RangeRequest(start, end, PAGE_DEFINITIONS)):

@@ -2,41 +2,17 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import NamedTuple
 
 from kvstore.changes.consequences import Reader, holders
-from kvstore.changes.grants import check_grant, prefix_permissions, suggested_prefix
+from kvstore.changes.grants import Grants, check_grant, suggested_prefix
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import run
 from kvstore.client.settings.definitions import fetch_definition
-from kvstore.documents.keys import completed_prefix
 from kvstore.errors import KvError, KvstoreError, UnknownOutcomeError
 from kvstore.tools.errors import ToolError
 from kvstore.types import Permission, PermissionType, TokenCreateResponse
-from kvstore.types.definitions import HOST, checked_host, definition_key
-from kvstore.types.prefixes import SERVICES
+from kvstore.types.definitions import HOST
 from kvstore.util.quoting import command, escape_text, some_of
-
-
-class Grants(NamedTuple):
-    """A credential's existing roles, and the prefixes that it may read, or read and write.
-
-    Attributes:
-        read_keys: The single keys that it may read.
-    """
-
-    roles: Sequence[str] = ()
-    read: Sequence[bytes] = ()
-    write: Sequence[bytes] = ()
-    read_keys: Sequence[bytes] = ()
-
-    def permissions(self) -> list[Permission]:
-        """Return the permissions for the prefixes, sorted by key."""
-        permissions = prefix_permissions(self.read, self.write)
-        granted = {each.key for each in permissions}
-        keys = set(self.read_keys) - granted
-        permissions += [Permission(PermissionType.READ, key) for key in keys]
-        return sorted(permissions, key=lambda each: (each.key, each.range_end))
 
 
 def with_services(
@@ -48,21 +24,17 @@ def with_services(
         ToolError: A layer has ``{host}``, and no option names the hosts that may be read.
         KvError: A service has no definition, or a name is invalid.
     """
-    read, write, keys = list(grants.read), list(grants.write), list(grants.read_keys)
-    named = tuple(map(completed_prefix, (*grants.read, *grants.write)))
+    named = grants
     for name in services:
         definition = run(fetch_definition(client.transport, name))
-        for layer, folder in zip(definition.layers, definition.folders(), strict=True):
-            if HOST in layer and not any(hosts) and not folder.startswith(named):
-                raise ToolError(
-                    f"service {name} reads {layer}; name the instance's machine with --host, or "
-                    f"allow the values of all machines with {command('--read', folder)}"
-                )
-        for host in hosts or [""]:
-            read += definition.layers_on(checked_host(host))
-        write.append(SERVICES + name.encode() + b"/")
-        keys.append(definition_key(name))
-    return Grants(grants.roles, read, write, keys)
+        if layer := named.layer_without_host(definition, hosts):
+            folder = layer.partition(HOST)[0].encode()
+            raise ToolError(
+                f"service {name} reads {layer}; name the instance's machine with --host, or "
+                f"allow the values of all machines with {command('--read', folder)}"
+            )
+        grants = grants.with_service(name, definition, hosts)
+    return grants
 
 
 def create_token(client: Client, name: str, grants: Grants, ttl: int) -> TokenCreateResponse:

@@ -5,10 +5,10 @@ from typing import Any
 
 import click
 
+from kvstore.changes.grants import Grants
 from kvstore.changes.permissions import describe_permission
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
-from kvstore.tools.service_role import Grants
 
 
 def _prefixes(_context: object, _parameter: object, values: tuple[str, ...]) -> list[bytes]:

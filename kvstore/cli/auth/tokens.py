@@ -5,6 +5,7 @@ from typing import Final
 
 import click
 
+from kvstore.changes.grants import Grants
 from kvstore.changes.permissions import describe_permission
 from kvstore.cli.auth.access_options import (
     access_options,
@@ -17,7 +18,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
-from kvstore.tools.service_role import Grants, create_token, with_services
+from kvstore.tools.service_role import create_token, with_services
 from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import whole_seconds
 

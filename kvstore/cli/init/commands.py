@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from kvstore.changes.grants import Grants
 from kvstore.cli.admin.members import wait_option
 from kvstore.cli.auth.access_options import (
     access_options,
@@ -59,7 +60,7 @@ from kvstore.tools.authority import (
 )
 from kvstore.tools.membership.new_machine import Succession
 from kvstore.tools.membership.replace import current_members
-from kvstore.tools.service_role import Grants, granted_roles, with_services
+from kvstore.tools.service_role import granted_roles, with_services
 from kvstore.util import quoting
 from kvstore.util.durations import whole_seconds
 from kvstore.util.quoting import counted

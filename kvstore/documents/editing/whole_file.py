@@ -38,12 +38,16 @@ def whole_file_leaves(
             continue
         key = prefix + leaf.name
         is_real = not is_placeholder(leaf.value, leaf.hint.kind)
-        if is_real and policies.is_secret(key) and not is_secret_file:
+        is_overridden = policies.is_secret(key) and not is_secret_file
+        advice = (
+            'write "" here, which its key overrides' if is_overridden else "send the real value"
+        )
+        if is_real and is_overridden:
             problem = f"{escape_bytes(key)} is secret, but the file is not"
-            raise FormatError(f'{problem}; write "" here, which its key overrides', leaf.line)
+            raise FormatError(f"{problem}; {advice}", leaf.line)
         if leaf.value == t.MASK or b'"%b"' % t.MASK in leaf.value:
             problem = f"{escape_bytes(key)} is masked, but a file is stored as it is"
-            raise FormatError(f"{problem}; send the real value", leaf.line)
+            raise FormatError(f"{problem}; {advice}", leaf.line)
     return [Leaf((b"",), request.document, NO_HINT)]
 
 

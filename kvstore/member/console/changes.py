@@ -88,6 +88,7 @@ async def make_change(
             raise KvError(error.code, message, hint=error.hint, kind=error.kind) from None
         raise
     if request.dry_run:
+        response = await _offer_force(_Host(send, caller, backend), request, response)
         # As in a command, the commit is safe because it names the revisions of this plan.
         if stamp is not None:
             await _check_stamp(send, request, stamp, response)
@@ -98,6 +99,25 @@ async def make_change(
             )
             response.notices[:0] = [t.Notice.note(t.NoticeKind.ACCESS, line) for line in summary]
     return msgspec.Raw(encode(response))
+
+
+async def _offer_force(
+    host: _Host, request: t.ChangeRequest, response: t.ChangeResponse
+) -> t.ChangeResponse:
+    """Let the user force a deletion that covers a neighbor, once they see all that it would do.
+
+    That rejection ends the checks, so only a forced dry run has the findings of the others.
+    """
+    rejection = response.rejection
+    if request.batch is None or rejection is None:
+        return response
+    if rejection.kind != ErrorKind.COVERS_NEIGHBOR.name.lower():
+        return response
+    forced = await change(host, msgspec.structs.replace(request, force=True))
+    if forced.rejection is not None:
+        return response
+    forced.rejection = msgspec.structs.replace(rejection, is_forceable=True)
+    return forced
 
 
 async def _check_stamp(

@@ -133,7 +133,7 @@ class Console:
             )
         elif action == "render":
             response = await self._converter.render(body)
-        elif action in ("definition", "hints", "rejections"):
+        elif action in ("definition", "environment", "grants", "hints", "rejections"):
             response = await self._run(action, body, self._callers.of(request))
         else:
             response = await self._converter.apply_rule(action, body)
@@ -176,6 +176,10 @@ async def _query(
         return await changes.make_change(body, caller, send, backend)
     if name == "definition":
         return await definitions.plan(body, send)
+    if name == "environment":
+        return await definitions.environment(body, send)
+    if name == "grants":
+        return await definitions.grants(body, send)
     return await (listings.hints(body, send) if name == "hints" else listings.rejections(send))
 
 

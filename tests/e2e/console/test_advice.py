@@ -7,13 +7,14 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore import types as t
-from kvstore.client import Client
+from kvstore.client import Client, prefix_end
 from kvstore.member.api.json.encode import encode
 from kvstore.rollouts import messages
 from kvstore.tools.teams import add_team
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console import service_pages
 from tests.e2e.console.conftest import OpenPage, go
+from tests.e2e.console.editor import set_text
 from tests.e2e.console.rollouts import button
 from tests.e2e.console.service_pages import Service, confirm, rows_of
 from tests.e2e.console.support import log_in
@@ -30,6 +31,11 @@ PLANNED = """async (request) => {
     const { rejectionBox } = await import("./parts/consequences.js");
     const box = await planChange(request).then((plan) => rejectionBox(plan.rejection), errorBox);
     return box.textContent;
+}"""
+NOTICES = """async (request) => {
+    const { element, warned } = (await import("./parts/consequences.js")).consequences({ request });
+    await warned;
+    return element.textContent;
 }"""
 
 
@@ -59,6 +65,7 @@ def test_added_service_is_masked_and_takes_no_other_layer(service: Service) -> N
     button(page, "Review…").click()
     expect(page.get_by_role("dialog")).to_contain_text("add a secret policy on secrets/old/")
     expect(page.get_by_role("dialog")).to_contain_text("an empty key named shared/")
+    expect(page.get_by_role("dialog")).to_contain_text("shared/ has no keys")
     expect(page.get_by_role("dialog")).not_to_contain_text(COMMAND_ADVICE)
 
 
@@ -77,6 +84,28 @@ def test_errors_of_a_plan_name_no_command(service: Service) -> None:
     assert "choose Copy" in planned(page, promotion)
 
 
+def test_notices_of_a_plan_name_no_command(service: Service) -> None:
+    page = service.open("root", "overview/")
+    service.define(service.name, {"rps": 1})
+    service.root.policy_set(t.Policy(b"copy/pin", secret=True))
+    masked = t.KeysSource([t.SourceKey(b"pin", t.MASK), t.SourceKey(b"a", b"1")], has_masks=True)
+    route = t.PutRequest(b"gateway/routes/web", b"host: web.test\nservice: web")
+    layers = [f"config/{service.name}/".encode(), f"secrets/{service.name}/".encode()]
+    deletions = [t.DeleteRangeRequest(it, prefix_end(it)) for it in layers]
+    batches = (
+        t.BatchRequest(success=[t.RequestOp(request_put=route)]),
+        t.BatchRequest(success=[t.RequestOp(request_delete_range=it) for it in deletions]),
+    )
+    for request, advice in (
+        (t.ChangeRequest(b"copy/", keys=masked), "select “Reveal” when you export them"),
+        (t.ChangeRequest(batch=batches[0]), "on a gateway's public address"),
+        (t.ChangeRequest(batch=batches[1]), f"with an empty key named config/{service.name}/"),
+    ):
+        text = page.evaluate(NOTICES, json.loads(encode(request)))
+        assert advice in text
+        assert not COMMAND_ADVICE.search(text)
+
+
 def test_rollback_reasons_name_the_checkbox(service: Service) -> None:
     page = service.open("root", "overview/")
     reasons = [it for it in messages._REASONS.values() if "--ignore" in it]
@@ -84,6 +113,24 @@ def test_rollback_reasons_name_the_checkbox(service: Service) -> None:
     for reason in reasons:
         text = reason.replace("{finding.figures.signal}", "errors")
         assert "select “Ignore errors”" in page.evaluate(REWORDED, text)
+
+
+def test_advice_for_a_mask_in_a_whole_file_works(service: Service) -> None:
+    service.db.apply("whole/", {"pin": "a1", "rps": 1})
+    service.root.policy_set(t.Policy(b"whole/pin", secret=True))
+    page = service.open("root", "document/whole/")
+
+    def store_whole(pin: str) -> None:
+        set_text(page, f'# A comment.\npin: "{pin}"\nrps: 1\n')
+        button(page, "Save…").click()
+        confirm(page, "Store the file whole")
+
+    store_whole(t.MASK.decode())
+    expect(page.get_by_role("alert")).to_contain_text('stored as it is; write "" here')
+    store_whole("")
+    confirm(page, "Save")
+    expect(page.get_by_text("This file is stored whole")).to_be_visible()
+    assert service.root.get("whole/pin").kvs[0].value == b"a1"
 
 
 def test_policy_warnings_name_no_command(service: Service) -> None:

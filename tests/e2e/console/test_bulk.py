@@ -161,6 +161,14 @@ def test_prefix_deletion_takes_neither_a_neighbor_nor_the_whole_store(
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "bulk/") == {b"shop-admin/a": b"1"}
 
+    db.put("bulk/shop/a", "1")
+    page.reload()
+    page.get_by_role("button", name="Delete 2 keys…").click()
+    page.get_by_role("checkbox", name="Force this change").check()
+    page.get_by_role("dialog").get_by_role("button", name="Delete 2 keys").click()
+    expect(page.get_by_text("Done: 2 keys")).to_be_visible()
+    assert values(db, "bulk/") == {}
+
     open_action(page, "delete", prefix="")
     expect(page.get_by_role("alert")).to_contain_text("The prefix is empty")
     page.get_by_role("link", name="select all keys").click()

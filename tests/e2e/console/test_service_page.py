@@ -7,6 +7,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore import types as t
+from kvstore.changes.grants import Grants
+from kvstore.client import Client
+from kvstore.types.definitions import read_definition
 from tests.e2e.console import service_pages
 from tests.e2e.console.conftest import go
 from tests.e2e.console.editor import editor, set_text
@@ -146,6 +149,68 @@ def test_definition_is_edited_without_overwriting_and_removed(service: Service, 
     expect(page.get_by_text("This service has no definition")).to_be_visible()
     assert service.definition() is None
     assert service.db.get(f"config/{name}/rps") is not None
+
+
+def test_environment_shares_no_layer_that_belongs_to_its_source(service: Service) -> None:
+    name, staging = service.name, service.staging
+    own = ["legacy/pay/", "legacy/production/", "vault/pay/"]
+    service.root.policy_set(t.Policy(b"vault/pay/", secret=True))
+    for layer in ("defaults/", *own):
+        service.db.put(f"{layer}rps", "1")
+    fields = {"layers": ["defaults/", *own], "promoted": own[0]}
+    service.send("PUT", f"/v1/service-definitions/{name}", fields)
+    page = service.open("root", f"services/{name}?do=environment")
+    layers = page.get_by_role("textbox", name=re.compile("^Layers"))
+    expected = [
+        "defaults/",
+        f"config/{staging}/",
+        f"config/{staging}-local/",
+        f"secrets/{staging}/",
+    ]
+    page.get_by_label("yaml").check()
+    page.get_by_label("Name", exact=True).fill(f"{name}-test")
+    expect(layers).to_have_value("\n".join(expected).replace(staging, f"{name}-test"))
+    page.get_by_label("Name", exact=True).fill(staging)
+    layers.fill("\n".join([*expected, "legacy/production"]))
+    button(page, "Review…").click()
+    expect(page.get_by_role("alert")).to_contain_text("already reads legacy/production/")
+    layers.fill("\n".join(expected))
+    review(page, "Add")
+    expect(page).to_have_url(re.compile("compare"))
+    stored = service.db.get(f"service-definitions/{staging}")
+    assert stored is not None
+    assert stored.json() == {
+        "layers": expected,
+        "promoted": expected[1],
+        "formats": ["json", "yaml"],
+    }
+
+    links = page.locator(".document-services").get_by_role("link")
+    for layer, services in (("defaults/", [name, staging]), (own[0], [name])):
+        go(page, f"document/{layer}")
+        expect(links).to_have_text(services)
+
+
+@as_both
+def test_token_for_a_service_has_the_grants_of_the_command(service: Service, user: str) -> None:
+    name = service.name
+    service.define(name, {"rps": 1})
+    layers = [*service.definition()["layers"], f"config/{name}-hosts/{{host}}/"]
+    service.send("PUT", f"/v1/service-definitions/{name}", {"layers": layers})
+    page = service.open(user, f"services/{name}")
+    follow(page, "Create a token")
+    dialog = page.get_by_role("dialog")
+    confirm(page, "Create")
+    expect(dialog.get_by_role("alert")).to_contain_text("its machines under Hosts")
+    dialog.get_by_label("Hosts").fill("web1")
+    confirm(page, "Create")
+    secret = page.get_by_role("dialog", name=f"Secret of {name}").get_by_role("textbox")
+    with Client([service.url], token=secret.input_value()) as client:
+        definition = read_definition(client.get(service.key).kvs[0].value)
+        assert client.get(f"config/{name}-local/").kvs
+        client.put(f"services/{name}/a", "127.0.0.1:9")
+    [token] = (each for each in service.root.token_list().tokens if each.name == name)
+    assert token.permissions == Grants().with_service(name, definition, ["web1"]).permissions()
 
 
 def test_team_learns_what_its_roles_allow(service: Service) -> None:

@@ -11,6 +11,7 @@ export const DEFINITIONS = "service-definitions/";
 export const STAGING = "-staging";
 
 const HOST = "{host}";
+const NEW_NAME = "{service}";
 const NAMES_MAX = 50000;
 
 /**
@@ -59,19 +60,49 @@ export const commonLayers = ({ layers }) => layers.filter((layer) => !isPerHost(
 export const readsFiles = ({ formats }) => formats.every((format) => format === "files");
 
 /**
- * List the names of the definitions that the user may read, with one request for each of their permissions.
+ * List the definitions that the user may read, with one request for each of their permissions.
+ * @param {boolean} keysOnly
+ * @param {AbortSignal} signal
+ * @returns {Promise<{values: Map<string, string>, more: boolean}>} `values` by the services' names
+ */
+async function listDefinitions(keysOnly, signal) {
+  /** @param {{first: Uint8Array, end: Uint8Array | null}} range */
+  const read = ({ first, end }) => {
+    const json = { key: toBase64(first), range_end: end ? toBase64(end) : "", keys_only: keysOnly, limit: NAMES_MAX };
+    return fetchJson("POST", "/v3/kv/range", { json, signal, reads: true });
+  };
+  const pages = await Promise.all(readableRanges(bytesOf(DEFINITIONS)).map(read));
+  /** @param {string} field */
+  const text = (field) => textOf(fromBase64(field)) ?? "";
+  const values = new Map(pages.flatMap(({ kvs = [] }) => kvs).map(({ key, value = "" }) => [text(key).slice(DEFINITIONS.length), text(value)]));
+  values.delete("");
+  return { values, more: pages.some(({ more }) => more) };
+}
+
+/**
+ * List the names of the definitions that the user may read.
  * @param {AbortSignal} signal
  * @returns {Promise<{names: string[], more: boolean}>}
  */
 export async function readDefinedNames(signal) {
-  /** @param {{first: Uint8Array, end: Uint8Array | null}} range */
-  const read = ({ first, end }) => {
-    const json = { key: toBase64(first), range_end: end ? toBase64(end) : "", keys_only: true, limit: NAMES_MAX };
-    return fetchJson("POST", "/v3/kv/range", { json, signal, reads: true });
+  const { values, more } = await listDefinitions(true, signal);
+  return { names: [...values.keys()].sort(), more };
+}
+
+/**
+ * List the services that read keys under a prefix, among those whose definitions the user may read.
+ * @param {string} prefix
+ * @param {AbortSignal} signal
+ */
+export async function readServicesOf(prefix, signal) {
+  /** @param {string} layer */
+  const overlaps = (layer) => {
+    const [host] = prefix.slice(folderOf(layer).length).split("/");
+    const folder = layer.split(HOST).join(host);
+    return folder.startsWith(prefix) || prefix.startsWith(folder);
   };
-  const pages = await Promise.all(readableRanges(bytesOf(DEFINITIONS)).map(read));
-  const names = pages.flatMap(({ kvs = [] }) => kvs).map(({ key }) => textOf(fromBase64(key))?.slice(DEFINITIONS.length) ?? "");
-  return { names: [...new Set(names)].filter(Boolean).sort(), more: pages.some(({ more }) => more) };
+  const { values } = await listDefinitions(false, signal);
+  return [...values].filter(([, value]) => parseDefinition(value)?.layers.some(overlaps)).map(([name]) => name).sort();
 }
 
 /**
@@ -103,17 +134,19 @@ export function parseDefinition(text) {
 }
 
 /**
- * Return a definition for another environment, in which the folders that have the service's name get the new one.
- * @param {Definition} definition
- * @param {string} name
- * @param {string} newName
- * @returns {Definition}
+ * Ask the member for the definition of a service's new environment; see kvstore/changes/new_environment.py.
+ * @param {string} service
+ * @param {AbortSignal} signal
+ * @returns {Promise<(name: string) => Pick<Definition, "layers" | "optional" | "promoted">>} returns its layers, given its name
  */
-export function renamed(definition, name, newName) {
-  const folders = new Map([[name, newName], [`${name}-local`, `${newName}-local`]]);
-  /** @param {string} layer */
-  const rename = (layer) => layer.split("/").map((folder) => folders.get(folder) ?? folder).join("/");
-  return { ...definition, layers: definition.layers.map(rename), optional: definition.optional.map(rename), promoted: rename(definition.promoted) };
+export async function readEnvironmentLayers(service, signal) {
+  /** @type {Definition} */
+  const { layers, optional, promoted } = { ...DEFAULTS, ...(await fetchJson("POST", "/ui/convert/environment", { json: { service }, reads: true, signal })) };
+  return (name) => {
+    /** @param {string} layer */
+    const named = (layer) => layer.split(NEW_NAME).join(name);
+    return { layers: layers.map(named), optional: optional.map(named), promoted: named(promoted) };
+  };
 }
 
 /**

@@ -8,8 +8,8 @@ export const count = (number) => numbers.format(number);
 /** "1 key", "2 keys". */
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
 
-/** Turn a member's message into a sentence. */
-export const sentence = (text) => text.replace(/^./, (letter) => letter.toUpperCase()).replace(/\.?$/, ".");
+/** Turn a member's message into a sentence. A key or a name at its start keeps its case. */
+export const sentence = (text) => text.replace(/^(?!\S*[/._]\S|\S*\/)./, (letter) => letter.toUpperCase()).replace(/\.?$/, ".");
 
 export function size(bytes) {
   let unit = 0;

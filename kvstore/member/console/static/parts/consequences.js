@@ -29,8 +29,8 @@ const warningsOf = ({ notices }) => notices.filter(({ level, kind }) => level ==
 export function planNotices(plan) {
   // The summary of access, which the node adds, includes the gateway's notes.
   const { info = [], note = [] } = Object.groupBy(plan.notices.filter(({ kind }) => kind !== "gateway"), ({ level }) => level);
-  const notes = note.map(({ kind, text }) => h("p", {}, kind === "access" ? `This ${text}.` : text));
-  return [skippedList("Omitted", info.map(({ text }) => text)), notes, warningList(warningsOf(plan))];
+  const notes = note.map(({ kind, text }) => h("p", {}, reworded(kind === "access" ? `This ${text}.` : text)));
+  return [skippedList("Omitted", info.map(({ text }) => reworded(text))), notes, warningList(warningsOf(plan))];
 }
 
 /** Render why a check rejects a plan; null if none does. */

@@ -1,7 +1,6 @@
 // The Document screen: #/document/PREFIX?format=yaml. It edits all keys under a prefix as one file.
-// With &service=NAME, it links back to that service.
 
-import { bytesOf, equal, printable } from "../lib/bytes.js";
+import { equal, printable } from "../lib/bytes.js";
 import { readEditable } from "../lib/documents.js";
 import { fill, h } from "../lib/dom.js";
 import { withSlash } from "../lib/files/safeguards.js";
@@ -9,7 +8,7 @@ import { MASK } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { attempt } from "../parts/notice.js";
 import { prefixForm, requireReadAccess } from "../parts/prefix.js";
-import { readersSection } from "./document_readers.js";
+import { readersSection, servicesNote } from "./document_readers.js";
 
 export const styles = ["parts/rows.css", "parts/table.css", "screens/key.css", "screens/document.css"];
 
@@ -29,12 +28,10 @@ export async function open({ view, route, signal, title, guard }) {
     fill(view, form, h("p", {}, "Enter a prefix, such as config/shop/."));
     return;
   }
-  const service = route.query.get("service");
-  const back = service ? h("p", {}, "A layer of the service ", h("a", { href: link("services", bytesOf(service)) }, printable(service))) : null;
-  const links = Object.entries(FORMATS).map(([name, label]) => h("a", { href: link("document", prefix, { format: name, service }), "aria-current": name === format ? "page" : null }, label));
+  const links = Object.entries(FORMATS).map(([name, label]) => h("a", { href: link("document", prefix, { format: name }), "aria-current": name === format ? "page" : null }, label));
   const tabs = h("div.tabs", { role: "navigation", "aria-label": "Formats" }, links);
   const content = h("div");
-  fill(view, back, form, tabs, content, readersSection(prefix, signal));
+  fill(view, servicesNote(prefix, signal), form, tabs, content, readersSection(prefix, signal));
   await attempt(content, async () => {
     // Every page load preloads the screens, but only this one needs the large editor.
     const [{ DocumentEditor }, first] = await Promise.all([import("./document_editor.js"), readEditable(prefix, format, signal)]);

@@ -1,6 +1,7 @@
-// The clients and instances that read a document.
+// The services, clients and instances that read a document.
 
-import { bytesOf, pathOf, printable } from "../lib/bytes.js";
+import { bytesOf, pathOf, printable, textOf } from "../lib/bytes.js";
+import { readServicesOf } from "../lib/definitions.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
@@ -21,6 +22,18 @@ function layers({ prefixes, format }) {
   const label = prefixes.map(text).join(" + ") + (format === "files" ? " as files" : "");
   const href = explainLink(prefixes) + (format === "files" ? "&files" : "");
   return prefixes.every((prefix) => canAccessPrefix("read", bytesOf(prefix))) ? h("a.mono", { href }, label) : h("span.mono", {}, label);
+}
+
+/** Return a line that loads the defined services that an edit of a prefix reaches. */
+export function servicesNote(prefix, signal) {
+  const element = h("div.document-services");
+  attempt(element, async () => {
+    const names = await readServicesOf(textOf(prefix) ?? "", signal);
+    const links = names.map((name, index) => [index ? ", " : "", h("a", { href: link("services", bytesOf(name)) }, text(name))]);
+    if (names.length > 1) fill(element, h("p", {}, h("strong", {}, `${count(names.length)} services read these keys: `), links));
+    else if (names.length) fill(element, h("p", {}, "Read by the service ", links));
+  });
+  return element;
 }
 
 /** Return a section that loads the readers of a prefix. */

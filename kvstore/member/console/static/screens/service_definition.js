@@ -9,6 +9,7 @@ import { can, managesPolicies, session } from "../lib/session.js";
 import { attempt } from "../parts/notice.js";
 import { canAccessPrefix, canAccessSome } from "../parts/prefix.js";
 import { emptyState, noWrap, table } from "../parts/table.js";
+import { mayOpen } from "../screens.js";
 import { compareLink } from "./compare.js";
 import { removeDefinition } from "./service_form.js";
 
@@ -41,15 +42,16 @@ export function definitionPart(name, { signal, onRemoval }) {
     const mayWrite = can("write", definitionKey(name));
     const state = [stored?.revision, session.current];
     fillOnChange(tasks, state, () => definition && [
-      definition.promoted ? editLink(name, definition, definition.promoted, "a.button", "Edit configuration") : null,
+      definition.promoted ? editLink(definition, definition.promoted, "a.button", "Edit configuration") : null,
       definition.promoted ? h("a.button", { href: suggestedComparison(name, related ?? []) }, "Compare and promote") : null,
       mayWrite ? h("a.button", { href: formLink(name, "environment") }, "Add an environment") : null,
+      mayWrite && mayOpen("tokens") ? h("a.button", { href: link("tokens", undefined, { service: name }) }, "Create a token") : null,
     ]);
     fillOnChange(actions, state, () => stored && mayWrite && [
       h("a.button.small", { href: formLink(name, "edit") }, "Edit definition"),
       h("button.small", { type: "button", on: { click: () => remove(stored) } }, "Remove…"),
     ]);
-    fillOnChange(body, [state, masked], () => (definition ? [layerTable(name, definition, masked), facts(name, definition, related ?? [])] : missing(name, stored)));
+    fillOnChange(body, [state, masked], () => (definition ? [layerTable(definition, masked), facts(name, definition, related ?? [])] : missing(name, stored)));
   }
 
   const element = h("section.definition", { "aria-label": "Definition" }, h("div.toolbar", {}, h("h2", {}, "Definition"), actions), failure, body);
@@ -64,16 +66,15 @@ const formLink = (name, action) => link("services", bytesOf(name), { do: action 
 
 /**
  * Link to the editor of a layer; null if the user may not edit it.
- * @param {string} service
  * @param {Definition} definition
  * @param {string} layer
  * @param {string} tag
  * @param {unknown} label
  */
-function editLink(service, definition, layer, tag, label) {
+function editLink(definition, layer, tag, label) {
   const folder = bytesOf(folderOf(layer));
   if (!canAccessPrefix("read", folder) || !canAccessSome("write", folder)) return null;
-  return h(tag, { href: isPerHost(layer) || readsFiles(definition) ? link("keys", folder) : link("document", folder, { service }) }, label);
+  return h(tag, { href: isPerHost(layer) || readsFiles(definition) ? link("keys", folder) : link("document", folder) }, label);
 }
 
 /**
@@ -88,11 +89,10 @@ function suggestedComparison(name, related) {
 }
 
 /**
- * @param {string} service
  * @param {Definition} definition
  * @param {string[]} masked the layers that a secret policy covers
  */
-function layerTable(service, definition, masked) {
+function layerTable(definition, masked) {
   const rows = table("Layers", ["Layer", "Use", ""]);
   /** @param {string} layer */
   const cells = (layer) => {
@@ -104,7 +104,7 @@ function layerTable(service, definition, masked) {
       !canAccessSome("read", folder) && "you may not read it",
     ];
     const text = noWrap(printable(layer));
-    const edit = editLink(service, definition, layer, "a.button.small", ["Edit", h("span.spoken", {}, ` ${printable(layer)}`)]);
+    const edit = editLink(definition, layer, "a.button.small", ["Edit", h("span.spoken", {}, ` ${printable(layer)}`)]);
     return [
       canAccessSome("read", folder) ? h("a.mono", { href: link("keys", folder) }, text) : h("span.mono", {}, text),
       [h("span.quiet", {}, uses.filter(Boolean).join(", ")), layer.startsWith("secrets/") && !masked.includes(layer) ? unmaskedNote(folder) : null],

@@ -2,7 +2,7 @@
 
 import { bytesOf, equal, fromBase64, printable, textOf, toBase64 } from "../lib/bytes.js";
 import { batchOf, commitChange, planChange, rejectionError } from "../lib/change.js";
-import { DEFAULTS, STAGING, commonLayers, definitionKey, parseDefinition, readDefinition, renamed } from "../lib/definitions.js";
+import { DEFAULTS, STAGING, commonLayers, definitionKey, parseDefinition, readDefinition, readEnvironmentLayers } from "../lib/definitions.js";
 import { fill, h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { ApiError, fetchJson } from "../lib/http.js";
@@ -39,6 +39,7 @@ export async function openForm({ view, route, signal, title, guard }) {
   const [service, action] = [new TextDecoder().decode(route.key), route.query.get("do")];
   const stored = await readDefinition(service, signal);
   const template = action === "environment" ? stored?.definition : null;
+  const layersFor = template && (await readEnvironmentLayers(service, signal));
   /** The version that the user has seen, which is the only one that a save may replace. */
   let base = action === "edit" ? stored : null;
   const isNew = !base;
@@ -50,8 +51,8 @@ export async function openForm({ view, route, signal, title, guard }) {
   const button = h("button.primary", {}, "Review…");
   let isEdited = false;
   let isSaved = false;
-  const showTemplate = () => template && !isEdited && fields.show(renamed(template, service, name.value.trim()));
-  fields.show(base?.definition ?? DEFAULTS);
+  const showTemplate = () => layersFor && fields.suggest(layersFor(name.value.trim()));
+  fields.show(base?.definition ?? template ?? DEFAULTS);
   showTemplate();
   name.addEventListener("input", showTemplate);
   fields.element.addEventListener("input", () => (isEdited = true));
@@ -59,7 +60,7 @@ export async function openForm({ view, route, signal, title, guard }) {
 
   async function save() {
     const chosen = name.value.trim();
-    const planned = await planDefinition(chosen, { ...fields.value(), is_suggested: Boolean(template) && !isEdited }, signal);
+    const planned = await planDefinition(chosen, { ...fields.value(), environment_of: template ? service : "" }, signal);
     const current = await readDefinition(chosen, signal);
     if (current && isNew) throw problem(`The service ${chosen} is already defined`, "Choose another name, or edit its definition on its page.");
     if (current?.revision !== base?.revision) {
@@ -81,7 +82,7 @@ export async function openForm({ view, route, signal, title, guard }) {
     failure.scrollIntoView({ block: "nearest" });
   }
 
-  const about = template ? "Each environment is a service with its own name. Next, you can give it the configuration of this one." : SUMMARY;
+  const about = template ? "Each environment is a service with its own name and its own layers, and shares only the common ones. Next, you can give it the configuration of this one." : SUMMARY;
   const buttons = h("div.buttons", {}, button, h("a.button", { href: serviceLink(stored ? service : "") }, "Cancel"));
   fill(view, h("form.definition-form", { on: { submit } }, h("p.quiet", {}, about), h("label", {}, "Name", name), fields.element, failure, buttons));
   if (!isNew) return;
@@ -106,6 +107,12 @@ function definitionFields(hasDefaults) {
   /** @type {(text: string, note: string, field: Element) => Element} */
   const label = (text, note, field) => h("label", {}, text, h("span.quiet", {}, ` (${note})`), field);
   const variables = [h("label.inline", {}, nested, "Join levels with __"), h("label.inline", {}, keepCase, "Keep the case of keys"), h("label.inline", {}, expand, "Expand ${NAME}")];
+  let hasEditedLayers = false;
+  for (const field of [layers, optional, promoted]) field.addEventListener("input", () => (hasEditedLayers = true));
+  /** @param {Pick<Definition, "layers" | "optional" | "promoted">} definition */
+  function showLayers(definition) {
+    [layers.value, optional.value, promoted.value] = [definition.layers.join("\n"), definition.optional.join("\n"), definition.promoted];
+  }
   return {
     element: h(
       "div",
@@ -115,9 +122,13 @@ function definitionFields(hasDefaults) {
       h("fieldset", {}, h("legend", {}, "Formats that the service reads"), formats.map((box) => h("label.inline", {}, box, box.value))),
       h("fieldset", {}, h("legend", {}, "Environment variables"), variables),
     ),
+    /** @type {typeof showLayers} */
+    suggest(definition) {
+      if (!hasEditedLayers) showLayers(definition);
+    },
     /** @param {Definition} definition */
     show(definition) {
-      [layers.value, optional.value, promoted.value] = [definition.layers.join("\n"), definition.optional.join("\n"), definition.promoted];
+      showLayers(definition);
       for (const box of formats) box.checked = definition.formats.includes(box.value);
       [nested.checked, keepCase.checked, expand.checked] = [definition.env_separator === "__", definition.keep_case, definition.expand];
     },

@@ -19,7 +19,7 @@ const SHOWN = 200;
 /** As in `kvstore doctor`. */
 const WARNING_SECONDS = 14 * 86400;
 
-export async function open({ view, signal, title, shortcut }) {
+export async function open({ view, route, signal, title, shortcut }) {
   title("Service tokens");
   const { authentication, is_root: root, read_only: readOnly } = session.current;
   const isRestricted = authentication && !root;
@@ -59,6 +59,8 @@ export async function open({ view, signal, title, shortcut }) {
   );
   updateRelativeTimes(view, signal);
   await read();
+  const service = route.query.get("service");
+  if (run && service) run(() => createToken(service));
 }
 
 function remainder(matching, all) {

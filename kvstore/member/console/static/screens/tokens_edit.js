@@ -23,13 +23,48 @@ const OVERLAPS = [
 
 const choice = (name, options, chosen) => h("select", { name }, options.map(([value, text]) => h("option", { value, selected: value === chosen }, text)));
 
-export async function createToken() {
+const timeOf = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : null);
+
+export async function createToken(serviceName = "") {
   const access = isRoot() ? await roleFields() : prefixFields();
-  const name = h("input", { name: "token", required: true, autofocus: true, value: teams()[0] ?? "", maxLength: 128, pattern: "[^ :\\/]+", title: "No spaces, colons or slashes" });
+  const name = h("input", { name: "token", required: true, autofocus: true, value: serviceName || (teams()[0] ?? ""), maxLength: 128, pattern: "[^ :\\/]+", title: "No spaces, colons or slashes" });
   const ttl = choice("ttl", [...LIFETIMES, [0, "never"]], 90 * DAY);
-  const content = [h("label", {}, "Name", name), access.element, h("label", {}, "Expires", ttl)];
-  const run = () => fetchJson("POST", "/v1/tokens", { json: { name: name.value, ...access.value(), ttl: Number(ttl.value) } });
+  const service = serviceFields(serviceName, access.element);
+  const content = [h("label", {}, "Name", name), service.element, access.element, h("label", {}, "Expires", ttl)];
+  const run = () => {
+    const token = { name: name.value, ttl: Number(ttl.value) };
+    return service.value() ? createForService(token, service.value()) : fetchJson("POST", "/v1/tokens", { json: { ...token, ...access.value() } });
+  };
   await issueSecret("Create a token", content, "Create", run);
+}
+
+/** Create the fields of a token that runs a service. Naming one hides `alternative`, the other way to give access. */
+function serviceFields(initial, alternative) {
+  const service = h("input.mono", { name: "service", value: initial, placeholder: `${teams()[0] ?? ""}web`, on: { input: show } });
+  const hosts = h("input.mono", { name: "hosts", placeholder: "web1 web2" });
+  const details = h(
+    "div",
+    {},
+    h("p.quiet", {}, "The token may read the service's definition and its current layers, and register its instances."),
+    h("label", {}, "Hosts", h("span.quiet", {}, " (only if a layer has {host})"), hosts),
+  );
+  function show() {
+    details.hidden = !service.value.trim();
+    // A disabled field is not validated.
+    alternative.hidden = alternative.disabled = !details.hidden;
+  }
+  show();
+  return {
+    element: [h("label", {}, "Service", h("span.quiet", {}, " (to run one with this token)"), service), details],
+    value: () => (details.hidden ? null : { service: service.value.trim(), hosts: hosts.value.split(/[\s,]+/).filter(Boolean) }),
+  };
+}
+
+/** Create a token with the permissions that the member derives from a service's definition. */
+async function createForService(token, json) {
+  const permissions = await fetchJson("POST", "/ui/convert/grants", { json, reads: true });
+  const created = await auth("token/create", { ...token, permissions });
+  return { name: token.name, token: created.token, expires: timeOf(created.expires_at) };
 }
 
 /** Show a dialog whose action returns a secret, and then that secret. Closing the dialog cannot recall the request. */
@@ -58,8 +93,8 @@ async function roleFields() {
 /** A team cannot grant roles, so its token gets a private one. */
 function prefixFields() {
   const [team] = teams();
-  const read = h("textarea", { name: "read", rows: 3, placeholder: `config/base/\nconfig/${team}web/\nsecrets/${team}web/` });
-  const write = h("textarea", { name: "write", rows: 2, placeholder: `services/${team}web/` });
+  const read = h("textarea", { name: "read", rows: 2, placeholder: `config/${team}web/` });
+  const write = h("textarea", { name: "write", rows: 2, placeholder: `config/${team}web-staging/` });
   const lines = (area) => area.value.split("\n").map((line) => line.trim()).filter(Boolean);
   const validate = () => read.setCustomValidity(lines(read).length || lines(write).length ? "" : "Enter at least one prefix.");
   validate();
@@ -83,10 +118,9 @@ export async function rotateToken({ name, expires }) {
 async function rotate(name, overlap, ttl) {
   // The name goes in the body, because a browser would remove "." and ".." from a path.
   const rotated = await auth("token/rotate", { name, overlap, ttl });
-  const time = (seconds) => (seconds ? new Date(seconds * 1000).toISOString() : null);
-  const ends = time(rotated.overlap_ends_at);
+  const ends = timeOf(rotated.overlap_ends_at);
   const note = h("p", {}, ends ? `The old secret works until ${formatTime(ends)}.` : "The old secret no longer works.");
-  return { name, token: rotated.token, expires: time(rotated.expires_at), note };
+  return { name, token: rotated.token, expires: timeOf(rotated.expires_at), note };
 }
 
 export async function revokeToken({ name }) {
