@@ -111,7 +111,7 @@ async def _offer_force(
     rejection = response.rejection
     if request.batch is None or rejection is None:
         return response
-    if rejection.kind != ErrorKind.COVERS_NEIGHBOR.name.lower():
+    if rejection.kind != ErrorKind.COVERS_NEIGHBOR.label:
         return response
     forced = await change(host, msgspec.structs.replace(request, force=True))
     if forced.rejection is not None:

@@ -169,6 +169,7 @@ def test_prefix_deletion_takes_neither_a_neighbor_nor_the_whole_store(
     expect(page.get_by_text("Done: 2 keys")).to_be_visible()
     assert values(db, "bulk/") == {}
 
+    db.put("bulk/a", "1")
     open_action(page, "delete", prefix="")
     expect(page.get_by_role("alert")).to_contain_text("The prefix is empty")
     page.get_by_role("link", name="select all keys").click()

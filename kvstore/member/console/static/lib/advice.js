@@ -47,6 +47,7 @@ const REWORDINGS = [
   [/with `kvstore service add .+? --optional .+?`/g, "under “Edit definition”"],
   [/export them with 'kvstore export --reveal'/g, "select “Reveal” when you export them"],
   [/reach it on --listen-public/g, "reach it on a gateway's public address"],
+  [/only, use by_name: true/g, "only, leave the host and the path empty (by_name: true)"],
   [/use 'kvstore cp --prefix'/g, "choose Copy in the prefix's menu"],
   [/run 'kvstore policy set PREFIX --require-message' for each/g, "edit each of those policies"],
   [/repeat --keep-history for each/g, "set a limit in each of those policies"],

@@ -22,7 +22,7 @@ export function errorBox(error) {
     "div.problem",
     { role: "alert" },
     h("strong", {}, error.message),
-    error.detail ? h("p", {}, reworded(error.detail)) : null,
+    error.detail ? h("p", {}, typeof error.detail === "string" ? reworded(error.detail) : error.detail) : null,
   );
 }
 
