@@ -119,7 +119,7 @@ def test_override_of_a_secret_warns_before_it_writes(page: Page, db: Store, url:
     page.get_by_role("link", name="Override in config/prod/: pin").click()
     page.get_by_label("Value", exact=True).fill("other")
     page.keyboard.press("Control+Enter")
-    expect(page.get_by_role("dialog")).to_contain_text("policy set config/prod/pin --secret")
+    expect(page.get_by_role("dialog")).to_contain_text("add a secret policy on config/prod/pin")
     assert db.get("config/prod/pin") is None
 
 
