@@ -187,7 +187,7 @@ def test_layer_with_keys_is_not_masked(site, add):
 
 
 def test_server_without_policies_gets_a_warning():
-    async def etcd(*_):
+    async def etcd(*_, **__):
         raise KvError(Code.UNIMPLEMENTED, "unknown service")
 
     warning = "secrets/shop/ is not masked, because this server has no policies"
