@@ -116,7 +116,7 @@ async def _burst(world: World, client: Client, _leader: Host) -> None:
     await asyncio.gather(*(write(client.another()) for _ in range(BURST_WRITERS)))
     delete = t.DeleteRangeRequest(prefix, prefix_end(prefix))
     revision = await _expect(world, client, delete, "the delete that frees the volumes fails")
-    await client.call(t.CompactionRequest(revision))
+    await _expect(world, client, t.CompactionRequest(revision), "the compaction fails")
     await _expect_write(world, client, "after a delete and a compaction")
     for host in world.cluster.hosts:
         host.disk.capacity_bytes = None
