@@ -158,7 +158,7 @@ class _Loader(SourceFileLoader):
     def __init__(self, name: str, path: str, pin: _Pin, data: dict[str, bytes]) -> None:
         super().__init__(name, path)
         self._pin = pin
-        self._data = data
+        self._data = data if name == _WITH_DATA else {}
 
     def path_stats(self, path: str) -> dict[str, float]:
         """Describe the source, so that only its own bytecode passes for current."""

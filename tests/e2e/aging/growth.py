@@ -40,7 +40,11 @@ LEAKED_PER_PERIOD_MAX: Final = 250
 A member leaves about 30. If its closed gRPC connections leak, it leaves about 900.
 """
 GRPC_HEADS_MAX: Final = 1024
+MESSAGE_FIELDS_MAX: Final = 2000
+"""The fields of all message types, whose codecs are built on first use."""
 BOUNDED: Final = {
+    "items of _JsonEncodingPlan.": MESSAGE_FIELDS_MAX,
+    "items of _JsonDecodingPlan.": MESSAGE_FIELDS_MAX,
     "items of SharedEvents.": EVENTS_MAX,
     "items of _Entry.source": ENTRIES_MAX,
     "kvstore.member.node.maintenance.member_health.Sample": SAMPLES_MAX,

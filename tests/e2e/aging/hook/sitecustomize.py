@@ -5,6 +5,7 @@ to ``PID.response``.
 """
 
 import gc
+import importlib
 import json
 import os
 import re
@@ -56,6 +57,9 @@ def census() -> dict[str, int]:
 
 def keep_garbage() -> None:
     """Start with no garbage, and collect from now on only by command."""
+    # These load on first use, and defining their classes leaves cycles once.
+    for name in ("aiohttp", "jsonschema"):
+        importlib.import_module(name)
     gc.collect()
     gc.disable()
 
