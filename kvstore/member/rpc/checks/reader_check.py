@@ -9,8 +9,7 @@ Every reader is checked, but few documents are built:
 """
 
 import hashlib
-from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 
@@ -33,7 +32,7 @@ from kvstore.util.time_slicing import Budget, Sliced
 lazy from kvstore.documents.properties import PROPERTY_OF
 lazy from kvstore.member.rpc.checks.overrides import Misfit
 lazy from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
-lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, LostValue, Verdict, Verdicts, format_of
+lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, Verdict, Verdicts, format_of
 
 VERDICTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """The memory for verdicts, which holds about 10,000."""
@@ -106,9 +105,6 @@ class _ReaderCheck:
 
     async def run(self) -> list[t.Notice]:
         groups = await self._access.sliced(self._affected)
-        documents = Counter(
-            layer for it in groups if not it[0].is_layout for layer in it[0].prefixes
-        )
         groups = await self._access.sliced(partial(self._at_risk, groups))
         broken: list[str] = []
         warnings: list[str] = []
@@ -116,7 +112,6 @@ class _ReaderCheck:
         retyped: dict[bytes, str] = {}
         # By each shared document that is known to break a reader: those that were not built.
         skipped: dict[_Selection, int] = {}
-        lost: list[tuple[_Group, Sequence[LostValue]]] = []
         for group in groups:
             whole = _Selection.of(group[0])
             shared = whole._replace(layers=await self._changed.related(whole.layers))
@@ -132,8 +127,6 @@ class _ReaderCheck:
             retyped |= verdict.retyped
             if group[0].is_layout:
                 continue
-            if verdict.lost and not verdict.emptied:
-                lost.append((group, verdict.lost))
             cause = await self._cause(verdict, source) if verdict.problem else ""
             if not (effect := self._effect(group[0], verdict, source.layers, cause)):
                 continue
@@ -145,7 +138,6 @@ class _ReaderCheck:
                 skipped[shared] = 0
             else:
                 warnings.append(line)
-        warnings += self._describe_lost(lost, documents)
         if others := sum(skipped.values()):
             warnings.append(f"{counted(others, 'other reader')} of these keys may break too")
         misfits = [self._describe_misfit(*each) for each in list(mistyped.items())[:NAMES_MAX]]
@@ -253,40 +245,22 @@ class _ReaderCheck:
             return f"with this change, reading it fails: {cause}"
         if unexpected := [it for it in emptied if (it, *reader.prefixes) not in self._optional]:
             return f"with this change, {some_of(list(map(key_text, unexpected)))} has no keys"
-        return _describe_merge(verdict.surprises, may_read=may_read)
+        merge = _describe_merge(verdict.surprises, may_read=may_read)
+        return "; ".join(filter(None, (merge, self._describe_lost(verdict))))
 
     @cached_property
     def _optional(self) -> set[Layers]:
         """Each optional layer, followed by all layers of its service. A report names none."""
         return {(it, *each.prefixes) for each in self._writes.readers for it in each.optional}
 
-    def _describe_lost(
-        self, lost: Sequence[tuple[_Group, Sequence[LostValue]]], documents: Counter[bytes]
-    ) -> Iterator[str]:
-        """Describe the changed values that reach none of their layer's documents.
-
-        If another document gets the value, the override is just how that environment differs.
-        """
+    def _describe_lost(self, verdict: Verdict) -> str:
         writes = self._writes
-        overridden = Counter(key for _, values in lost for key in {each.key for each in values})
-        for group, values in lost:
-            layers = group[0].prefixes
-            keys = [
-                key_text(writes.shown(each.overriding_key))
-                for each in values
-                # A value that the caller may not read counts as changed, or it could test guesses.
-                if (each.is_changed or not writes.may_read(each.key))
-                and all(
-                    overridden[each.key] >= documents[it]
-                    for it in layers
-                    if each.key.startswith(it)
-                )
-            ]
-            if keys:
-                yield (
-                    f"{self._subject(group)}: a changed value has no effect there, because it is "
-                    f"overridden by {some_of(list(dict.fromkeys(keys)))}"
-                )
+        # A value that the caller may not read counts as changed, or it could test guesses.
+        lost = (each for each in verdict.lost if each.is_changed or not writes.may_read(each.key))
+        keys = list(dict.fromkeys(key_text(writes.shown(each.overriding_key)) for each in lost))
+        if not keys:
+            return ""
+        return f"a changed value has no effect there, because it is overridden by {some_of(keys)}"
 
     def _describe_misfit(self, key: bytes, misfit: Misfit) -> str:
         return (

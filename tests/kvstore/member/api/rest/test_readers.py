@@ -242,18 +242,6 @@ async def test_write_to_a_shared_layer_warns_about_a_readers_override(cluster: C
     assert await patch(dev, "base/", {"n": 3}) == []
 
 
-@scenario(1, size=1)
-async def test_override_is_no_surprise_if_another_service_gets_the_value(cluster: Cluster) -> None:
-    client = RestClient(host := await ready(cluster))
-    await define(host, "shop")
-    await patch(client, "prod/", {"db": {"host": "db2"}})
-    await patch(client, "staging/", {"debug": True})
-    await report(host, t.Reporter([b"base/", b"staging/"], "a", "1"))
-    assert await patch(client, "base/", {"db": {"host": "a"}}) == []
-    await patch(client, "staging/", {"db": {"host": "db3"}})
-    assert len(await patch(client, "base/", {"db": {"host": "b"}})) == 2
-
-
 @scenario(1)
 async def test_deleting_a_secret_names_the_services_that_are_reading_it(cluster: Cluster) -> None:
     leader = await ready(cluster)

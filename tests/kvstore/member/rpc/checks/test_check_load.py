@@ -139,7 +139,8 @@ async def many_services(cluster: Cluster, count: int) -> RestClient:
 async def test_shared_write_builds_only_the_related_documents(cluster: Cluster) -> None:
     client = await many_services(cluster, 100)
     with spy(Documents, "build") as build:
-        assert await patch(client, "base/", {"db": {"port": 2}}) == [], "only s99 overrides it"
+        (warning,) = await patch(client, "base/", {"db": {"port": 2}})
+        assert warning.startswith("service s99 reads base/ + s99/ in env format")
         assert build.call_count == 4
         rejected = await client("PATCH", "/v1/config?prefix=base/", b'{"path": "/"}')
         assert rejected.json["kind"] == "breaks_reader"
