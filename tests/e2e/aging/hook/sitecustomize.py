@@ -58,7 +58,7 @@ def census() -> dict[str, int]:
 def keep_garbage() -> None:
     """Start with no garbage, and collect from now on only by command."""
     # These load on first use, and defining their classes leaves cycles once.
-    for name in ("aiohttp", "jsonschema"):
+    for name in ("aiohttp.web", "jsonschema"):
         importlib.import_module(name)
     gc.collect()
     gc.disable()
