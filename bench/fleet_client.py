@@ -36,8 +36,8 @@ CURRENT: Final[Mapping[str, object]] = {
     "members_seconds": tracker.MEMBERS_SECONDS,
     "unchanged_seconds": tracker.UNCHANGED_SECONDS,
     "member_list_seconds": MemberListCall.SECONDS,
-    "is_patient": True,
-    "patience_seconds": dials.PATIENCE_SECONDS,
+    "is_current": True,
+    "late_timeout_seconds": dials.LATE_TIMEOUT_SECONDS,
     "sharing_seconds": dials.SHARING_SECONDS,
     "rejected_seconds": config_view.REJECTED_SECONDS,
     "sharing_requests_max": dials.SHARING_REQUESTS_MAX,
@@ -68,7 +68,7 @@ CURRENT: Final[Mapping[str, object]] = {
     "drain_read_seconds": program_registration.READ_SECONDS,
 }
 
-PREVIOUS: Final[Mapping[str, object]] = {**CURRENT, "is_patient": False}
+PREVIOUS: Final[Mapping[str, object]] = {**CURRENT, "is_current": False}
 """The previous release's client."""
 
 

@@ -82,10 +82,10 @@ func (f *feed) poll() bool {
 	var result failure
 	f.await(func() { reply, result = f.connection.exchange(viewPath, body, f.token, until) })
 	f.isLate, f.hasFailed = result == responseTimeout, reply.status != http.StatusOK
-	if !reply.isKept && !f.isLate || f.hasFailed && !client.IsPatient {
+	if !reply.isKept && !f.isLate || f.hasFailed && !client.IsCurrent {
 		f.disconnect()
 	}
-	if reply.status == http.StatusTooManyRequests && client.IsPatient {
+	if reply.status == http.StatusTooManyRequests && client.IsCurrent {
 		f.sleep(jittered(client.RejectedSeconds))
 	}
 	if f.hasFailed {

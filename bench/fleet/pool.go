@@ -64,8 +64,8 @@ func (e *endpoint) closeSpare(kept int, idleSeconds float64) {
 // trim ends the dials and connections that an instance no longer needs after a heartbeat.
 func (t *transport) trim() {
 	idleSeconds := client.SpareSeconds
-	if t.slowness > 1 || now() < t.busyAt+client.PatienceSeconds {
-		idleSeconds = client.PatienceSeconds
+	if t.slowness > 1 || now() < t.busyAt+client.LateTimeoutSeconds {
+		idleSeconds = client.LateTimeoutSeconds
 	}
 	for position, e := range t.order {
 		kept := 1
@@ -85,22 +85,22 @@ func (t *transport) awaitLate(e *endpoint, c *connection, path string) {
 	t.spawn(func() {
 		var reply response
 		var result failure
-		t.await(func() { reply, result = c.receive(now() + client.PatienceSeconds) })
+		t.await(func() { reply, result = c.receive(now() + client.LateTimeoutSeconds) })
 		e.latePaths = slices.DeleteFunc(e.latePaths, func(other string) bool { return other == path })
 		e.giveBack(c, result == none && reply.isKept)
 	})
 }
 
-func (t *transport) connect(ctx context.Context, e *endpoint, seconds, patienceSeconds float64) (c *connection, result failure) {
-	if !client.IsPatient {
-		patienceSeconds = 0
+func (t *transport) connect(ctx context.Context, e *endpoint, seconds, handshakeSeconds float64) (c *connection, result failure) {
+	if !client.IsCurrent {
+		handshakeSeconds = 0
 	}
-	t.await(func() { c, result = connect(ctx, t.source, e.host, seconds, patienceSeconds) })
+	t.await(func() { c, result = connect(ctx, t.source, e.host, seconds, handshakeSeconds) })
 	return c, result
 }
 
-func (t *transport) dial(ctx context.Context, e *endpoint, seconds, patienceSeconds float64) (*connection, failure) {
-	c, result := t.connect(ctx, e, seconds, patienceSeconds)
+func (t *transport) dial(ctx context.Context, e *endpoint, seconds, handshakeSeconds float64) (*connection, failure) {
+	c, result := t.connect(ctx, e, seconds, handshakeSeconds)
 	wasHurried := result == connectTimeout && seconds < client.ConnectSeconds
 	if result == none {
 		e.openedAt, e.failuresAtOpen = now(), e.failures
@@ -119,7 +119,7 @@ func (t *transport) startDial(e *endpoint) {
 	ctx := e.dials
 	e.pending++
 	t.spawn(func() {
-		if c, result := t.dial(ctx, e, client.ConnectSeconds, client.PatienceSeconds); result == none {
+		if c, result := t.dial(ctx, e, client.ConnectSeconds, client.LateTimeoutSeconds); result == none {
 			e.giveBack(c, true)
 		}
 		e.pending--
@@ -148,7 +148,7 @@ func (t *transport) take(from origin, e *endpoint, path string, seconds float64)
 		}
 		sharing := start + min(client.SharingSeconds, seconds/4) - now()
 		mayShare := e.inUse+len(e.latePaths) > 0 && e.inUse+e.waiters <= client.SharingRequestsMax
-		if client.IsPatient && mayShare && sharing > 0 {
+		if client.IsCurrent && mayShare && sharing > 0 {
 			left = min(left, sharing)
 		} else if e.pending < max(e.inUse, 1) && !slices.Contains(e.latePaths, path) {
 			t.startDial(e)

@@ -25,7 +25,7 @@ type registration struct {
 
 // registrar returns the origin of the calls that begin and end a registration.
 func registrar() origin {
-	if client.IsPatient {
+	if client.IsCurrent {
 		return background
 	}
 	return foreground
@@ -259,7 +259,7 @@ func (r *registration) establish() failure {
 // restore reads the key whenever a report shows another revision, and writes it if it is missing.
 func (r *registration) restore() {
 	path := rangePath
-	if !client.IsPatient {
+	if !client.IsCurrent {
 		path = txnPath
 	}
 	for r.sleep(client.RestoreSeconds); !r.isStopped; {

@@ -91,7 +91,7 @@ func (s *reportSender) send() float64 {
 		return interval
 	}
 	s.noteSameMembers()
-	if client.IsPatient {
+	if client.IsCurrent {
 		s.trim()
 	}
 	s.isOverloaded = reply.Renewal != nil && reply.Renewal.Overloaded

@@ -20,10 +20,10 @@ type clientSettings struct {
 	UnchangedSeconds    float64   `json:"unchanged_seconds"`
 	MemberListSeconds   float64   `json:"member_list_seconds"`
 
-	// IsPatient is false for release 0.14.0, which closes a connection after any timeout, keeps
+	// IsCurrent is false for release 0.14.0, which closes a connection after any timeout, keeps
 	// spare ones, and registers in the foreground. It ignores the rest of this group.
-	IsPatient          bool    `json:"is_patient"`
-	PatienceSeconds    float64 `json:"patience_seconds"`
+	IsCurrent          bool    `json:"is_current"`
+	LateTimeoutSeconds float64 `json:"late_timeout_seconds"`
 	SharingSeconds     float64 `json:"sharing_seconds"`
 	RejectedSeconds    float64 `json:"rejected_seconds"`
 	SharingRequestsMax int     `json:"sharing_requests_max"`

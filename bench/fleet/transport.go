@@ -168,7 +168,7 @@ func (t *transport) backOff(failures []failure) {
 		}
 	}
 	hasResponse := slices.Contains(failures, tooManyRequests) || slices.Contains(failures, unavailable)
-	if client.IsPatient && timeouts > 1 && !hasResponse {
+	if client.IsCurrent && timeouts > 1 && !hasResponse {
 		t.slowness = min(2*t.slowness, client.BackoffMax)
 	}
 	if t.backoff = min(2*t.backoff, client.BackoffMax); !slices.ContainsFunc(failures, failure.isBusy) {
@@ -195,7 +195,7 @@ func (t *transport) attempt(c call, e *endpoint, seconds float64) ([]byte, failu
 	t.await(func() { reply, result = link.exchange(c.path, c.body, t.token, until) })
 	e.inUse--
 	// Closing a connection cancels its write.
-	mayWait := client.IsPatient && c.from == background && !isWrite(c.path)
+	mayWait := client.IsCurrent && c.from == background && !isWrite(c.path)
 	if result == responseTimeout && mayWait && !slices.Contains(e.latePaths, c.path) {
 		t.awaitLate(e, link, c.path)
 	} else {

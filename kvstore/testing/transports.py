@@ -233,10 +233,10 @@ class MemoryTransport(Transport):
         yield await self.dial(endpoint, seconds)
 
     async def dial(
-        self, endpoint: Endpoint, seconds: float, patience: float = 0.0
+        self, endpoint: Endpoint, seconds: float, handshake_seconds: float = 0.0
     ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        del endpoint, seconds, patience
+        del endpoint, seconds, handshake_seconds
         return MemoryConnection(self._server, _block)
 
     async def pause(self, seconds: float) -> None:
@@ -273,10 +273,10 @@ class AsyncMemoryTransport(AsyncTransport):
         yield await self.dial(endpoint, seconds)
 
     async def dial(
-        self, endpoint: AsyncEndpoint, seconds: float, patience: float = 0.0
+        self, endpoint: AsyncEndpoint, seconds: float, handshake_seconds: float = 0.0
     ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        del endpoint, seconds, patience
+        del endpoint, seconds, handshake_seconds
         return MemoryConnection(self._server, _suspend)
 
     async def pause(self, seconds: float) -> None:

@@ -77,7 +77,7 @@ def script(monkeypatch: pytest.MonkeyPatch) -> Iterator[Script]:
     fake = Script()
 
     async def reconnect(
-        _: AsyncTransport, endpoint: AsyncEndpoint, seconds: float, patience: float = 0.0
+        _: AsyncTransport, endpoint: AsyncEndpoint, seconds: float, handshake_seconds: float = 0.0
     ) -> AsyncConnection:
         near = fake.connect(endpoint, seconds).socket
         reader, writer = await asyncio.open_connection(sock=near)

@@ -15,7 +15,7 @@ from kvstore.client.settings.document_rules import DocumentRule, read_rules
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import DedicatedConnection, Failover, Rest, headers
-from kvstore.client.transport.dials import patience_seconds
+from kvstore.client.transport.dials import extra_handshake_seconds
 from kvstore.client.transport.order import jittered
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.watch.status import FollowStatus
@@ -231,8 +231,8 @@ class ViewReader:
             self._endpoint = endpoint
             with contextlib.suppress(ConnectionRefusedError):
                 # A member that freezes now is noticed no later than during a poll.
-                patience = patience_seconds(endpoint, WAIT_SECONDS)
-                return await self._transport.dial(endpoint, SLACK_SECONDS, patience)
+                handshake_seconds = extra_handshake_seconds(endpoint, WAIT_SECONDS)
+                return await self._transport.dial(endpoint, SLACK_SECONDS, handshake_seconds)
         raise ConnectionRefusedError("no member accepts connections")
 
     async def _accept(

@@ -31,7 +31,7 @@ import msgspec
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.background import is_background
-from kvstore.client.transport.dials import PATIENCE_SECONDS, SPARE_SECONDS
+from kvstore.client.transport.dials import LATE_TIMEOUT_SECONDS, SPARE_SECONDS
 from kvstore.client.transport.error_text import (
     describe_error,
     is_certificate_alert,
@@ -282,8 +282,10 @@ class Failover[A: Address](ABC):
         """
 
     @abstractmethod
-    async def dial(self, endpoint: A, seconds: float, patience: float = 0.0) -> DedicatedConnection:
-        """Open a dedicated connection, with ``patience`` more seconds for its TLS handshake.
+    async def dial(
+        self, endpoint: A, seconds: float, handshake_seconds: float = 0.0
+    ) -> DedicatedConnection:
+        """Open a dedicated connection, whose TLS handshake also gets ``handshake_seconds``.
 
         Raises:
             OSError: Connecting failed.
@@ -335,8 +337,8 @@ class Failover[A: Address](ABC):
 
     def close_spare_connections(self) -> None:
         """Keep only one connection. While members are busy, the others may save a handshake."""
-        is_calm = self.slowness == 1 and self.call_clock() >= self._busy_at + PATIENCE_SECONDS
-        idle_seconds = SPARE_SECONDS if is_calm else PATIENCE_SECONDS
+        is_calm = self.slowness == 1 and self.call_clock() >= self._busy_at + LATE_TIMEOUT_SECONDS
+        idle_seconds = SPARE_SECONDS if is_calm else LATE_TIMEOUT_SECONDS
         preferred = self.order.current[0]
         for each in self.endpoints:
             self.trim(each, idle_seconds, is_preferred=each is preferred)

@@ -100,10 +100,10 @@ class Transport(Failover[Endpoint]):
             yield connection
 
     async def dial(
-        self, endpoint: Endpoint, seconds: float, patience: float = 0.0
+        self, endpoint: Endpoint, seconds: float, handshake_seconds: float = 0.0
     ) -> DedicatedConnection:
         """Open a dedicated connection."""
-        return endpoint.reconnect(seconds, patience)
+        return endpoint.reconnect(seconds, handshake_seconds)
 
     async def dial_duplex(self, endpoint: Endpoint, seconds: float) -> BlockingDuplex:
         """Open a duplex connection."""

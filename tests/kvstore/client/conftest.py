@@ -149,7 +149,7 @@ def stream():
 async def new_store(request, script, monkeypatch):
     """Return a factory for awaitable sync or asyncio stores at the endpoints A and B."""
 
-    async def reconnect(transport, endpoint, seconds, patience=0.0):
+    async def reconnect(transport, endpoint, seconds, handshake_seconds=0.0):
         near = script.connect(endpoint, seconds).socket
         reader, writer = await asyncio.open_connection(sock=near)
         return AsyncConnection(reader, writer, endpoint.host)

@@ -28,7 +28,7 @@ class VirtualTransport(AsyncTransport):
         super().__init__(urls, 10.0, clock=asyncio.get_running_loop().time)
 
     async def reconnect(
-        self, endpoint: AsyncEndpoint, seconds: float, patience: float = 0.0
+        self, endpoint: AsyncEndpoint, seconds: float, handshake_seconds: float = 0.0
     ) -> AsyncConnection:
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader()

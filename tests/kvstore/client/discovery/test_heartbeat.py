@@ -18,7 +18,7 @@ from kvstore.client.discovery.probe import ProbeResult
 from kvstore.client.settings.config_feed import ConfigFeed
 from kvstore.client.settings.config_view import SLACK_SECONDS, WAIT_SECONDS
 from kvstore.client.transport import tracker
-from kvstore.client.transport.dials import PATIENCE_SECONDS
+from kvstore.client.transport.dials import LATE_TIMEOUT_SECONDS
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rest.services import RestServices
 from kvstore.member.rpc.rollouts.reports import Reports
@@ -234,7 +234,7 @@ async def test_frozen_member_is_left_in_time_and_two_connections_remain(cluster:
         await asyncio.sleep(BEAT_SECONDS + 10 / 2 / 3)
         assert transport.ordered_endpoints()[0] is not frozen
         assert await change
-        await asyncio.sleep(PATIENCE_SECONDS)
+        await asyncio.sleep(LATE_TIMEOUT_SECONDS)
         assert count_open(cluster) == 2
         instance.on_lost.assert_not_called()
         await asyncio.sleep(20)
@@ -253,11 +253,11 @@ def test_slow_members_get_no_storm_of_retries_or_dials(
         async with running(cluster, may_be_worker=False) as instance:
             lease = instance.record.lease
             with mock.patch.object(ServerConnection, "read", read_late):
-                await asyncio.sleep(PATIENCE_SECONDS)
+                await asyncio.sleep(LATE_TIMEOUT_SECONDS)
                 opened = len(client_connections(cluster))
                 assert (await messages(60)).total() <= requests_max
                 assert len(client_connections(cluster)) <= opened + dials_max
-            await asyncio.sleep(PATIENCE_SECONDS + 15)
+            await asyncio.sleep(LATE_TIMEOUT_SECONDS + 15)
             assert count_open(cluster) == 2
             assert instance.record.lease == lease
 

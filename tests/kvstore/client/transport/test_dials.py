@@ -47,9 +47,9 @@ class SlowTransport(AsyncTransport):
         self.dialed: list[str] = []
         self.opened = 0
 
-    async def reconnect(self, endpoint: Any, seconds: float, patience: float = 0.0) -> Any:
+    async def reconnect(self, endpoint: Any, seconds: float, handshake_seconds: float = 0.0) -> Any:
         self.dialed.append(endpoint.url)
-        async with asyncio.timeout(seconds + patience):
+        async with asyncio.timeout(seconds + handshake_seconds):
             await asyncio.sleep(self._dial_seconds)
         self.opened += 1
         return mock.Mock(AsyncConnection, ip="", kept=True)
@@ -237,7 +237,7 @@ class BrokenTransport(SlowTransport):
         super().__init__(urls, 0.03, call_seconds=0.03)
         self._error, self._seconds, self._count = error, seconds, count
 
-    async def reconnect(self, endpoint: Any, seconds: float, patience: float = 0.0) -> Any:
+    async def reconnect(self, endpoint: Any, seconds: float, handshake_seconds: float = 0.0) -> Any:
         if endpoint.url != URLS[0] or not self._count:
             return await super().reconnect(endpoint, seconds)
         self._count -= 1

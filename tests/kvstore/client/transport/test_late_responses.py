@@ -131,10 +131,10 @@ async def test_write_that_times_out_is_canceled_by_closing_its_connection(new_ri
     assert await receive(connection) == b""
 
 
-@pytest.mark.parametrize("ending", ["patience", "client"])
+@pytest.mark.parametrize("ending", ["timeout", "client"])
 async def test_late_response_is_not_awaited_forever(new_rig, monkeypatch, ending):
     for module in (aio, pool):
-        monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.01 if ending == "patience" else 999)
+        monkeypatch.setattr(module, "LATE_TIMEOUT_SECONDS", 0.01 if ending == "timeout" else 999)
     rig = new_rig()
     connection = await rig.connect()
     await rig.time_out(connection)
@@ -164,6 +164,6 @@ async def test_handshake_that_is_not_worth_waiting_for_is_abandoned(new_rig, is_
     rig.transport.order.prefer(rig.transport.endpoints[-1])
     rig.transport.close_spare_connections()
     accepted = await rig.accept()
-    accepted.settimeout(dials.PATIENCE_SECONDS / 2)
+    accepted.settimeout(dials.LATE_TIMEOUT_SECONDS / 2)
     assert (await receive(accepted)).startswith(b"\x16")
     assert await receive(accepted) == b""
