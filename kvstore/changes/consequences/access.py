@@ -1,7 +1,6 @@
 """Warnings about who loses which access when users, roles, tokens or issuers change."""
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Final
 
 from kvstore import types as t
@@ -11,6 +10,7 @@ from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import ROOT, describe_range
 from kvstore.client.neighbors import find_neighbors
 from kvstore.errors import ErrorKind, KvError
+from kvstore.shared.timestamps import format_utc
 from kvstore.store.auth.ranges import Coverage
 from kvstore.types.teams import admin_prefixes, team_prefixes
 from kvstore.util.quoting import command, escape_bytes, some_of
@@ -56,8 +56,7 @@ async def _warnings(reader: Reader, action: t.Record) -> AsyncIterator[str]:
     if isinstance(action, t.TokenRevokeRequest):
         token = (await holders.tokens(reader)).get(action.name)
         if token is not None and (used_at := max(token.last_used_at, token.old_last_used_at)):
-            moment = f"{datetime.fromtimestamp(used_at, UTC):%Y-%m-%dT%H:%M:%SZ}"
-            yield f"{holders.token_holder(token).label} was last used at {moment}"
+            yield f"{holders.token_holder(token).label} was last used at {format_utc(used_at)}"
         return
     # Like the action, this requires the root role.
     await reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)

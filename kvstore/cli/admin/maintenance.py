@@ -17,6 +17,7 @@ from kvstore.cli.common.param_types import cluster_option, resolve_member, targe
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import ErrorKind, KvError
+from kvstore.shared.timestamps import format_utc
 from kvstore.types import CompactionRequest, DowngradeAction
 from kvstore.util.durations import format_duration
 
@@ -98,11 +99,11 @@ def repair_times(client: Client, *, dry_run: bool) -> None:
     if not response.ahead_ms:
         show_lines(response, "No revision is dated in the future")
         return
-    now = datetime.fromtimestamp(response.time / 1000, UTC)
+    now = format_utc(response.time / 1000)
     show_lines(
         response,
         f"{'Would set' if dry_run else 'Set'} revision times that were up to "
-        f"{format_duration(response.ahead_ms / 1000)} ahead to {now:%Y-%m-%dT%H:%M:%SZ}",
+        f"{format_duration(response.ahead_ms / 1000)} ahead to {now}",
     )
 
 

@@ -18,6 +18,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
+from kvstore.shared.timestamps import format_utc
 from kvstore.tools.service_role import create_token, with_services
 from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import whole_seconds
@@ -158,4 +159,4 @@ def _row(info: TokenInfo) -> list[str]:
 
 
 def _time(seconds: int) -> str:
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}" if seconds else ""
+    return format_utc(seconds) if seconds else ""
