@@ -51,9 +51,14 @@ class Comparison:
 
     def at_most(self, what: str, rows: Iterable[str], other: str, factor: float) -> Goal:
         """Return the goal that no row exceeds a multiple of another system's value."""
-        worst = max(self.ratio(row, other) for row in rows)
-        wanted, result = f"at most {factor:g} times {other}'s", f"{worst:.2f} times {other}'s"
-        return Goal(what=what, wanted=wanted, result=result, met=worst <= factor)
+        return ratio_goal(what, max(self.ratio(row, other) for row in rows), other, factor)
+
+
+def ratio_goal(what: str, ratio: float, other: str, factor: float = 1) -> Goal:
+    """Return the goal that the ratio of a value to another system's does not exceed a factor."""
+    wanted = f"at most {other}'s" if factor == 1 else f"at most {factor:g} times {other}'s"
+    result = f"{ratio:.2f} times {other}'s"
+    return Goal(what=what, wanted=wanted, result=result, met=ratio <= factor)
 
 
 def alternating[T](systems: Sequence[T], rounds: int) -> Iterator[T]:

@@ -87,12 +87,6 @@ def seconds_until(holds: Callable[[], bool], seconds_max: float) -> float | None
     return None
 
 
-def at_most_etcds(what: str, own: float, peer: float) -> Goal:
-    """Return the goal that a value does not exceed etcd's."""
-    result = f"{own / peer:.2f} times etcd's"
-    return Goal(what=what, wanted="at most etcd's", result=result, met=own <= peer)
-
-
 def section(
     part: str,
     title: str,

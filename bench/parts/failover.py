@@ -18,8 +18,9 @@ from typing import Final
 
 import msgspec
 
+from bench.comparison import ETCD, ratio_goal
 from bench.figures import BenchError, Goal, Section, Table
-from bench.growth import at_most_etcds, post, running, section
+from bench.growth import post, running, section
 from bench.parts import Options, say
 from bench.systems import System, etcd, ours
 
@@ -181,7 +182,7 @@ def _goals(results: dict[str, list[Failover]]) -> list[Goal]:
     own, peer = _median(results["kvstore"]), _median(results["etcd"])
     lost = _lost(results["kvstore"])
     return [
-        at_most_etcds("leader SIGKILL to next write", own, peer),
+        ratio_goal("leader SIGKILL to next write", own / peer, ETCD),
         Goal(
             what="writes acknowledged before the leader was killed",
             wanted="none lost",
