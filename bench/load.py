@@ -1,8 +1,8 @@
 """The results and CPU time of load generators, and the running of wrk."""
 
-import os
 import shutil
 import subprocess
+import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
@@ -80,10 +80,10 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     Raises:
         BenchError: A process has exited.
     """
-    ticks = 0
+    seconds = 0.0
     for pid in pids:
         try:
-            stat = Path(f"/proc/{pid}/stat").read_text()
+            seconds += time.clock_gettime(_cpu_clock(pid))
             children = [
                 int(child)
                 for task in Path(f"/proc/{pid}/task").iterdir()
@@ -91,11 +91,16 @@ def cpu_seconds(pids: Iterable[int]) -> float:
             ]
         except OSError as error:
             raise BenchError(f"process {pid} has exited: {error}") from error
-        # The second field is the program name in parentheses, which may contain spaces.
-        fields = stat.rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-        ticks += round(cpu_seconds(children) * os.sysconf("SC_CLK_TCK"))
-    return ticks / os.sysconf("SC_CLK_TCK")
+        seconds += cpu_seconds(children)
+    return seconds
+
+
+def _cpu_clock(pid: int) -> int:
+    """Return the ID that Linux's ``clock_getcpuclockid`` would, which Python lacks.
+
+    That clock counts the nanoseconds of all threads, whereas ``/proc`` counts ticks of 10 ms.
+    """
+    return ~pid << 3 | 2
 
 
 def _read(path: Path) -> str:

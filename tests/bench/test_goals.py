@@ -1,10 +1,14 @@
-"""The measurement of memory, and the goals of the failover and fleet benchmarks."""
+"""The measurement of memory and CPU time, and the goals of the failover and fleet benchmarks."""
 
+import os
+import subprocess
+import time
 from unittest import mock
 
 import pytest
 
-from bench import processes
+from bench import load, processes
+from bench.figures import BenchError
 from bench.parts import failover, rest_fleet, run_fleet
 from bench.parts.failover import Failover
 from bench.processes import Memory
@@ -22,6 +26,20 @@ Threads:\t10
 
 def test_memory_is_parsed_from_proc_status() -> None:
     assert processes.parse_memory(STATUS) == Memory(resident=54_000 * 1024, mapped=24_000 * 1024)
+
+
+def test_cpu_time_is_the_clock_of_the_whole_process(monkeypatch) -> None:
+    monkeypatch.setattr(load, "_read", lambda _: "")  # Other tests may have left children.
+    before = time.process_time()
+    seconds = load.cpu_seconds([os.getpid()])
+    assert before <= seconds <= time.process_time()
+
+
+def test_cpu_time_of_an_exited_process_is_an_error() -> None:
+    with subprocess.Popen(["true"]) as process:
+        pass
+    with pytest.raises(BenchError, match="has exited"):
+        load.cpu_seconds([process.pid])
 
 
 def test_lost_write_fails_the_failover_goal() -> None:
