@@ -98,19 +98,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     """Create the handlers of a running node."""
     config = node.config
     authorizer = _create_authorizer(node)
-    node.storage.health_sampler.tokens = authorizer.token_expiries
-    backend = Backend(
-        config,
-        node.view,
-        node.driver,
-        node.applier,
-        node.proposals,
-        node.reads,
-        authorizer,
-        node.storage.rebuild,
-        node.round_robin,
-        node.storage.health_sampler.prefix_quotas,
-    )
+    backend = _create_backend(node, authorizer)
     watches = WatchGuard(
         node.view,
         node.hub,
@@ -204,6 +192,22 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         DrainHandlers(backend),
         LookupHandlers(access, kv, tasks, statuses, node.notes),
         DeadServices(access, node.view, statuses, tasks),
+    )
+
+
+def _create_backend(node: Node, authorizer: Authorizer) -> Backend:
+    node.storage.health_sampler.tokens = authorizer.token_expiries
+    return Backend(
+        node.config,
+        node.view,
+        node.driver,
+        node.applier,
+        node.proposals,
+        node.reads,
+        authorizer,
+        node.storage.rebuild,
+        node.round_robin,
+        node.storage.health_sampler.prefix_quotas,
     )
 
 
