@@ -251,15 +251,8 @@ def run(
     check_host(host, uses_definition=not prefixes)
     format_name = _output_format(file, directory, format_name, env_separator, cache)
     has_files = bool(format_name)
-    variable_options = {
-        "--env-prefix": env_prefix,
-        "--allow": allow and format_name not in VARIABLE_FORMATS,
-        "--keep-case": keep_case,
-        "--expand": expand,
-    }
-    if has_files and (given := [name for name, value in variable_options.items() if value]):
-        mode = "--file" if file else "--dir"
-        raise click.UsageError(f"{mode} sets no variables; omit {given[0]}")
+    if has_files:
+        _reject_variable_options(format_name, env_prefix, allow, keep_case=keep_case, expand=expand)
     if cache and no_cache:
         raise click.UsageError("--cache and --no-cache exclude each other; pass one")
     _check_reloading(options, has_files=has_files)
@@ -322,14 +315,7 @@ def run(
             _claimed(files, prefixes, feed, child) as access,
             _start_file(cache, options) as start_file,
         ):
-            view = feed.poll()
-            assert view is not None, "an open feed has a first view"
-            if file and view.rules is None:
-                log(
-                    f"warning: {cache} was saved without --file, so {file} lacks the schemas' types"
-                )
-            if files is not None:
-                files.folder.check_other_instance(partial(files.convert, view))
+            view = _first_view(feed, files, file, cache)
             return Supervisor(
                 options,
                 feed,
@@ -369,6 +355,21 @@ def _output_format(
     return format_name
 
 
+def _reject_variable_options(
+    format_name: str, env_prefix: str, allow: tuple[str, ...], *, keep_case: bool, expand: bool
+) -> None:
+    """Reject the options that have no effect on files of a format."""
+    options = {
+        "--env-prefix": env_prefix,
+        "--allow": allow and format_name not in VARIABLE_FORMATS,
+        "--keep-case": keep_case,
+        "--expand": expand,
+    }
+    if given := [name for name, value in options.items() if value]:
+        mode = "--dir" if format_name == FILES_FORMAT else "--file"
+        raise click.UsageError(f"{mode} sets no variables; omit {given[0]}")
+
+
 @contextlib.contextmanager
 def _claimed(
     files: DocumentFile | KeyFiles | None, prefixes: list[bytes], feed: Feed, child: ChildProcess
@@ -382,6 +383,19 @@ def _claimed(
         yield AccessMonitor(
             files.folder, child.credentials, feed.source.describe_access, child.worker_credentials
         )
+
+
+def _first_view(
+    feed: Feed, files: DocumentFile | KeyFiles | None, file: str | None, cache: str | None
+) -> ConfigView:
+    """Return the view with which the program starts, and check it against the files."""
+    view = feed.poll()
+    assert view is not None, "an open feed has a first view"
+    if file and view.rules is None:
+        log(f"warning: {cache} was saved without --file, so {file} lacks the schemas' types")
+    if files is not None:
+        files.folder.check_other_instance(partial(files.convert, view))
+    return view
 
 
 def _cache_path(
