@@ -1,7 +1,7 @@
 // Service definitions, which are the keys under service-definitions/; see kvstore/types/definitions.py.
 
 import { bytesOf, fromBase64, textOf, toBase64 } from "./bytes.js";
-import { fetchJson } from "./http.js";
+import { convert, fetchJson } from "./http.js";
 import { can } from "./session.js";
 import { get } from "./store.js";
 import { readableRanges } from "../parts/prefix.js";
@@ -141,7 +141,7 @@ export function parseDefinition(text) {
  */
 export async function readEnvironmentLayers(service, signal) {
   /** @type {Definition} */
-  const { layers, optional, promoted } = { ...DEFAULTS, ...(await fetchJson("POST", "/ui/convert/environment", { json: { service }, reads: true, signal })) };
+  const { layers, optional, promoted } = { ...DEFAULTS, ...(await convert("environment", { service }, signal)) };
   return (name) => {
     /** @param {string} layer */
     const named = (layer) => layer.split(NEW_NAME).join(name);

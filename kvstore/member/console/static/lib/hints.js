@@ -1,8 +1,7 @@
 // Hints: the type and the position that a key's version has in its document; see kvstore/documents/hints.py.
 
 import { fromBase64, toBase64 } from "./bytes.js";
-import { convert } from "./files/document.js";
-import { fetchJson } from "./http.js";
+import { convert, fetchJson } from "./http.js";
 import { nameOf } from "./listing.js";
 import { kvPath } from "./store.js";
 

@@ -207,6 +207,14 @@ export async function fetchJson(method, path, options) {
   return (await call(method, path, options)).json();
 }
 
+/**
+ * Have the node apply one of the console's rules, or run one of its queries; see member/server/console.py.
+ * @param {string} name
+ * @param {unknown} json
+ * @param {AbortSignal} [signal]
+ */
+export const convert = (name, json, signal) => fetchJson("POST", `/ui/convert/${name}`, { json, reads: true, signal });
+
 /** Sleep; reject if the signal aborts. */
 export function sleep(milliseconds, signal) {
   return new Promise((resolve, reject) => {

@@ -4,7 +4,7 @@ import { bytesOf, printable, toBase64 } from "../lib/bytes.js";
 import { batchOf, planChange, rejectionError } from "../lib/change.js";
 import { fill, h } from "../lib/dom.js";
 import { replace, replacing } from "../lib/guarded_write.js";
-import { ApiError, fetchJson } from "../lib/http.js";
+import { ApiError, convert } from "../lib/http.js";
 import { ownPrefix } from "../lib/permissions.js";
 import { readPolicies } from "../lib/policies.js";
 import { link } from "../lib/router.js";
@@ -40,13 +40,6 @@ const field = (label, input, hint = "") => h("label", {}, label, hint ? h("span.
 
 /** @param {string} folder */
 const nameField = (folder) => h("input", { name: "name", required: true, autofocus: true, value: ownPrefix(folder), pattern: "[^\\s\\/]*[^\\s\\/.]", title: "A name without spaces or slashes" });
-
-/**
- * @param {string} action
- * @param {object} json
- * @param {AbortSignal} signal
- */
-const convert = (action, json, signal) => fetchJson("POST", `/ui/convert/${action}`, { json, signal, reads: true });
 
 // --- Routes ------------------------------------------------------------------------------------
 

@@ -5,7 +5,7 @@ import { DEFINITIONS } from "../lib/definitions.js";
 import { fill, fillOnChange, h, loading, setText } from "../lib/dom.js";
 import { count, duration, plural, size } from "../lib/format.js";
 import { HEALTH_PATH, backupAge, isFaulty, nameOf, pressingOf, toneOf } from "../lib/health.js";
-import { fetchJson } from "../lib/http.js";
+import { convert, fetchJson } from "../lib/http.js";
 import { ALL_ROLLOUTS, isInProgress, progressText, recentRollbacks } from "../lib/rollouts.js";
 import { link } from "../lib/router.js";
 import { readServices, serviceStatus, serviceTone } from "../lib/services.js";
@@ -164,7 +164,7 @@ function servicesPanel({ total, healthy, listed, defined, more, isRestricted }) 
 function rejectionsPart(signal) {
   const { element, show } = findingList();
   async function refresh() {
-    const problems = await fetchJson("POST", "/ui/convert/rejections", { json: {}, reads: true, signal });
+    const problems = await convert("rejections", {}, signal);
     show(problems);
     const isRejected = problems.some(({ id }) => id === "instances-rejecting");
     return isRejected ? { tone: toneOf(problems), text: "A configuration was rejected" } : null;

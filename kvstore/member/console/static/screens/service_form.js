@@ -5,7 +5,7 @@ import { batchOf, commitChange, planChange, rejectionError } from "../lib/change
 import { DEFAULTS, STAGING, commonLayers, definitionKey, parseDefinition, readDefinition, readEnvironmentLayers } from "../lib/definitions.js";
 import { fill, h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { ApiError, fetchJson } from "../lib/http.js";
+import { ApiError, convert } from "../lib/http.js";
 import { policyOf, readPolicies, setPolicy } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { can, teams } from "../lib/session.js";
@@ -154,7 +154,7 @@ async function planDefinition(service, fields, signal) {
   if (!can("write", definitionKey(service))) {
     throw problem("Your roles do not allow this name", teams().length ? `Choose a name that starts with "${teams().join('" or "')}".` : `It needs write permission on ${printable(definitionKey(service))}.`);
   }
-  return fetchJson("POST", "/ui/convert/definition", { json: { service, ...fields }, reads: true, signal });
+  return convert("definition", { service, ...fields }, signal);
 }
 
 /**

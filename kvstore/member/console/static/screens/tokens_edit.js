@@ -3,7 +3,7 @@
 import { printable } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { formatTime } from "../lib/format.js";
-import { fetchJson } from "../lib/http.js";
+import { convert, fetchJson } from "../lib/http.js";
 import { ROOT, auth } from "../lib/permissions.js";
 import { isRoot, teams } from "../lib/session.js";
 import { confirmAction } from "../parts/consequences.js";
@@ -62,7 +62,7 @@ function serviceFields(initial, alternative) {
 
 /** Create a token with the permissions that the member derives from a service's definition. */
 async function createForService(token, json) {
-  const permissions = await fetchJson("POST", "/ui/convert/grants", { json, reads: true });
+  const permissions = await convert("grants", json);
   const created = await auth("token/create", { ...token, permissions });
   return { name: token.name, token: created.token, expires: timeOf(created.expires_at) };
 }

@@ -3,7 +3,7 @@
 
 import { bytesOf, compare, equal, fromBase64, printable, textOf, toBase64 } from "../bytes.js";
 import { size } from "../format.js";
-import { call, fetchJson } from "../http.js";
+import { call, convert, fetchJson } from "../http.js";
 import { nameOf } from "../listing.js";
 import { session } from "../session.js";
 import { modes } from "./archive.js";
@@ -31,9 +31,6 @@ export class FileError extends Error {
 
 /** The largest file that the node parses (FILE_BYTES_MAX in paths.py). */
 export const DOCUMENT_BYTES_MAX = 32 * 1024 * 1024;
-
-/** Have the node apply one of the rules in folder_rules.py. */
-export const convert = (rule, json, signal) => fetchJson("POST", `/ui/convert/${rule}`, { json, reads: true, signal });
 
 /** Return the file path of each key name; null if the name is too long for a file. */
 export const pathsOf = (names, signal) => convert("paths", names.map((name) => toBase64(name)), signal);

@@ -1,7 +1,7 @@
 // Checks that keep an import from deleting keys by mistake. The node applies the rules of `kvstore apply`.
 
 import { textOf } from "../bytes.js";
-import { convert } from "./document.js";
+import { convert } from "../http.js";
 
 const SLASH = 0x2f;
 

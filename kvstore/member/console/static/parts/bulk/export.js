@@ -3,10 +3,10 @@
 import { bytesField, bytesOf, concat, fromBase64, printable, toBase64 } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
-import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, stampOf, writeJson, writeYaml } from "../../lib/files/document.js";
+import { DOCUMENT_BYTES_MAX, encodeHints, filesOf, pathsOf, stampOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
 import { readHints } from "../../lib/hints.js";
-import { ApiError, streamLines } from "../../lib/http.js";
+import { ApiError, convert, streamLines } from "../../lib/http.js";
 import { listUserKeys, nameOf } from "../../lib/listing.js";
 import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
