@@ -18,7 +18,7 @@ FILES_PER_CLIENT: Final = 7
 """A client of an overloaded cluster may have two connections to every member, and a long poll."""
 LAG: Final = "lag ms"
 ENVIRONMENT: Final = {"GOGC": "off", "GOMEMLIMIT": "2GiB", "GOMAXPROCS": "1"}
-"""Leaves the servers as much CPU time as possible. A collection would delay all clients at once."""
+"""Leaves the servers as much CPU time as possible. A collection would delay every client."""
 
 
 def busy_cores(pids: Sequence[int], seconds: float) -> float:

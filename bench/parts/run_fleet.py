@@ -46,12 +46,12 @@ A Go program (`bench/fleet`) sends the requests of many instances of `kvstore ru
 {CLIENTS_PER_SERVICE} instances and one token. Three members share the cores with the instances.
 The TLS key exchange uses the group P-256. Each column is one run of these steps:
 
-1. One shared value changes, and every instance drains and restarts in its turn. Meanwhile,
+1. One shared value changes, and every instance drains and restarts in its turn. Concurrently,
    {DEAD_INSTANCES} instances are killed, one after another.
 2. The members restart in turn.
 3. All members pause for {PAUSE_SECONDS:.0f} s.
-4. As many instances again start at once, and are killed after {OVERLOAD_SECONDS:.0f} s. Meanwhile,
-   an operator repeatedly connects, writes a key and reads it, with the default timeouts.
+4. The fleet doubles in a burst, and the new instances are killed after {OVERLOAD_SECONDS:.0f} s.
+   In that time, an operator repeatedly connects, writes a key and reads it, with default timeouts.
 
 A fleet has recovered once every instance has renewed its registration within one TTL. If it
 collapses, the remaining steps are skipped, and the operator calls the collapsed cluster."""

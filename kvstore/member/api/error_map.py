@@ -62,7 +62,7 @@ def error_fields(code: Code, message: str, hint: str = "") -> dict[str, Any]:
 
 
 def cause_head(error: KvError) -> bytes:
-    """Return the header that tells the console how many characters precede a message's advice."""
+    """Return the header with the number of characters that precede a message's advice."""
     return b"X-Kvstore-Cause-Length: %d\r\n" % len(error.cause) if error.cause else b""
 
 

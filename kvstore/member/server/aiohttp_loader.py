@@ -17,7 +17,7 @@ log = logging.getLogger("kvstore.api")
 
 
 class AiohttpLoader:
-    """The aiohttp server, once a request has needed it.
+    """The aiohttp server, which starts with the first request that needs it.
 
     Attributes:
         new_application: Creates the application. Its owner sets this before any request.

@@ -173,7 +173,7 @@ def _is_data(container: Any) -> bool:
     kind = type(container)
     if kind not in (list, dict, set) or len(container) < DATA_ITEMS_MIN:
         return False
-    # A copy takes one step, so no thread can change the container meanwhile.
+    # The copy is atomic, so no thread can change the container during it.
     items = list(islice(container, SLICE_ITEMS))
     if kind is dict:
         items += list(islice(container.values(), SLICE_ITEMS))

@@ -1,4 +1,4 @@
-"""Root, a team's admin and a member without ``admin`` can always go on from where they are."""
+"""Root, a team's admin and a member without ``admin`` can continue from every screen."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""An instance of ``kvstore run`` holds two connections to the cluster, as the manual says."""
+"""An instance of ``kvstore run`` holds two connections to the cluster, as documented."""
 
 import sys
 import time

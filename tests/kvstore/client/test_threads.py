@@ -45,7 +45,7 @@ def test_requests_streams_and_watches_run_concurrently(script, http_response, st
         calls = [threads.submit(client.put, "k", "v") for _ in range(THREADS - 2)]
         other = client.clone([B])
         watching = threads.submit(other.watch, "k")
-        # The script answers B's connections in order, so the watch must be the first.
+        # The script serves B's connections in order, so the watch must be the first.
         while together.n_waiting < THREADS - 1 and not watching.done():
             wait([watching], timeout=0.001)
         locked = threads.submit(other.lock, "l")

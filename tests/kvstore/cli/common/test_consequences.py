@@ -324,7 +324,7 @@ def test_dry_run_gives_the_same_warnings_and_changes_nothing(run, log_in, comman
     assert run(*command.split())[::2] == (0, err)
 
 
-def test_revoking_a_token_says_when_it_was_last_used(kvstore_server, run, warned, log_in):
+def test_revoking_a_token_reports_when_it_was_last_used(kvstore_server, run, warned, log_in):
     code, secret, _ = run("token", "create", "job", "--role", "app")
     assert (code, warned("token revoke job --dry-run")) == (0, [])
     with kvstore_server.connect(token=secret.decode().strip()) as job:

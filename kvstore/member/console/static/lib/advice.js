@@ -1,4 +1,4 @@
-// What to do about an error in the console, by its kind; see docs/reference/errors.md.
+// The console's advice for each kind of error; see docs/reference/errors.md.
 //
 // The advice of the server names flags, commands and headers. It keeps that apart from the cause (`KvError.advise`), so
 // the console shows the cause with the advice below. Warnings, stored rollback reasons and the errors of a plan are plain
@@ -57,7 +57,7 @@ const REWORDINGS = [
 ];
 
 /**
- * Replace the flags and commands that a text from the server advises with the console's controls.
+ * Replace the flags and commands that a server message advises with the console's controls.
  * @param {string} text
  */
 export const reworded = (text) => REWORDINGS.reduce((result, [advice, here]) => result.replace(advice, here), text);

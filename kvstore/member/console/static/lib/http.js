@@ -41,7 +41,7 @@ export function reconnect() {
   for (const connection of restartable) connection.abort();
 }
 
-/** The kinds that the console tells apart among the errors under /v3/, which omit a kind that their message identifies. */
+/** The kinds that the console distinguishes among the errors under /v3/, which omit a kind that their message identifies. */
 const ETCD_KINDS = new Map([
   ["etcdserver: mvcc: required revision has been compacted", "compacted"],
   ["etcdserver: permission denied", "permission_denied"],

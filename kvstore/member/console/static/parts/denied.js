@@ -1,4 +1,4 @@
-// The explanation of a missing permission, and the ways on from there.
+// The explanation of a missing permission, and the next steps.
 
 import { printable, startsWith } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";

@@ -166,7 +166,7 @@ async function promotionView({ plan, request: planned, changes }, source, target
 const writeNote = ({ folder }) => (/** @type {Message | null} */ (session.current)?.read_only ? readOnly() : h("p.quiet", {}, `Promoting requires write permission on ${printable(folder)}.`));
 
 /**
- * Explain why the engine has no plan, and offer the ways on.
+ * Explain why the engine has no plan, and offer the next steps.
  * @param {Message} error
  * @param {Environment} target
  * @param {Options} options
@@ -192,7 +192,7 @@ function obstacle(error, target, { allowMissing, show }) {
  * @param {Environment} source
  * @param {Environment} target
  * @param {AbortSignal} signal
- * @returns {Promise<{differences: Message[], note?: Element}>} the note says why they are unknown
+ * @returns {Promise<{differences: Message[], note?: Element}>} the note explains why they are unknown
  */
 async function readDifferences({ base_revision: revision }, source, target, signal) {
   /** @param {string} text */
