@@ -16,8 +16,11 @@ import math
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from importlib import import_module
 from typing import Any
+from unittest import mock
 
+from kvstore.member.server import aiohttp_loader
 from tests.support.memory_disk import PowerCutError
 from tests.support.memory_tcp import MemoryTransport, Wire
 
@@ -332,6 +335,11 @@ def _current_if_none(context: contextvars.Context | None) -> contextvars.Context
     return contextvars.copy_context() if context is None else context
 
 
+async def _import_in_place(name: str) -> None:
+    """Import without a thread, during whose work any amount of virtual time could pass."""
+    import_module(name)
+
+
 def run_virtual[T](work: Callable[[VirtualLoop], Coroutine[Any, Any, T]], seconds_max: float) -> T:
     """Run a coroutine on a new virtual loop.
 
@@ -350,7 +358,8 @@ def run_virtual[T](work: Callable[[VirtualLoop], Coroutine[Any, Any, T]], second
             return await work(loop)
 
     try:
-        result = loop.run_until_complete(bounded())
+        with mock.patch.object(aiohttp_loader, "import_on_thread", _import_in_place):
+            result = loop.run_until_complete(bounded())
     finally:
         loop.close()
     if loop.failures:
