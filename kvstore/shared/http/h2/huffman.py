@@ -18,7 +18,7 @@ type _Row = tuple[tuple[bytes, ...], array[int]]
 
 _rows: Final[list[_Row | None]] = [None] * _FAILED
 _rows.append(((b"",) * 256, array("H", [_FAILED] * 256)))
-_texts: Final[dict[bytes, bytes]] = {}
+_strings: Final[dict[bytes, bytes]] = {}
 """One object for each text, which all rows share."""
 _final_states: Final = {0}
 """The states in which a string may end, among those that the rows lead to."""
@@ -31,27 +31,27 @@ def decode_huffman(string: bytes) -> bytes:
         IndexError: The string has an invalid code or invalid padding.
     """
     state = 0
-    pieces = []
+    chunks = []
     for byte in string:
-        texts, states = _rows[state] or _build_row(state)
-        pieces.append(texts[byte])
+        strings, states = _rows[state] or _build_row(state)
+        chunks.append(strings[byte])
         state = states[byte]
     if state not in _final_states:
         raise IndexError("bad Huffman code")
-    return b"".join(pieces)
+    return b"".join(chunks)
 
 
 def _build_row(state: int) -> _Row:
-    texts, states = [], array("H")
+    strings, states = [], array("H")
     for middle, first_flags, first in HUFFMAN_TABLE[state * 16 : state * 16 + 16]:
         start = _text(first_flags, first)
         for end, flags, second in HUFFMAN_TABLE[middle * 16 : middle * 16 + 16]:
             text = start + _text(flags, second)
-            texts.append(_texts.setdefault(text, text))
+            strings.append(_strings.setdefault(text, text))
             states.append(_FAILED if (first_flags | flags) & HUFFMAN_FAIL else end)
             if flags & HUFFMAN_COMPLETE:
                 _final_states.add(end)
-    row = _rows[state] = tuple(texts), states
+    row = _rows[state] = tuple(strings), states
     return row
 
 
