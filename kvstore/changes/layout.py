@@ -12,6 +12,8 @@ Each environment is a service with its own name, such as ``shop`` and ``shop-sta
 import re
 from typing import Final
 
+from kvstore.types.definitions import Definition
+
 _CONFIGURATION: Final = re.compile(rb"config/([^/]+/)")
 _FOLDER: Final = re.compile(rb"(?:config|secrets)/([^/]+)/")
 _LOCAL: Final = b"-local/"
@@ -44,6 +46,12 @@ def secrets_layer(folder: bytes) -> bytes | None:
     return None if match is None else _SECRETS + match[1]
 
 
+def folder_of(key: bytes) -> bytes:
+    """Return ``config/shop/`` for ``config/shop/db/pin``, and nothing outside the layout."""
+    match = _FOLDER.match(key)
+    return b"" if match is None else match[0]
+
+
 def layouts_of(key: bytes) -> list[tuple[bytes, bytes, bytes]]:
     """Return the three layers of each service that a key or a folder may belong to."""
     if (match := _FOLDER.match(key)) is None:
@@ -68,3 +76,16 @@ def is_secrets_layer(folder: bytes) -> bool:
 def is_own_layer(folder: bytes) -> bool:
     """Check whether a folder holds an environment's own values or secrets."""
     return _LOCAL in folder or is_secrets_layer(folder)
+
+
+def main_layer(name: str, definition: Definition) -> str:
+    """Return the layer of a service's configuration, or an empty string if that is unknown."""
+    standard = own_layers(name)[0]
+    return definition.promoted or (standard if standard in definition.layers else "")
+
+
+def unpromoted_layers(name: str, definition: Definition) -> list[str]:
+    """Return the layers in which an environment differs from its service's other ones."""
+    layers, main = definition.layers, main_layer(name, definition)
+    later = layers[layers.index(main) + 1 :] if main else ()
+    return [it for it in layers if it != main and (it in later or is_own_layer(it.encode()))]

@@ -91,6 +91,7 @@ class PolicyTable:
         timeline: The store revisions of the recent changes.
         size_bytes: The size of the policies themselves.
         requires_rollouts: The number of policies that require a rollout.
+        secrets: The number of policies that mask values.
     """
 
     __slots__ = (
@@ -101,6 +102,7 @@ class PolicyTable:
         "changes",
         "requires_rollouts",
         "revision",
+        "secrets",
         "size_bytes",
         "timeline",
     )
@@ -120,6 +122,7 @@ class PolicyTable:
         self.timeline = PolicyTimeline()
         self.size_bytes = 0
         self.requires_rollouts = 0
+        self.secrets = 0
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -294,6 +297,7 @@ class PolicyTable:
         self._schema_bytes.clear()
         self.size_bytes += _policy_bytes(policy)
         self.requires_rollouts += policy.require_rollout
+        self.secrets += policy.secret
 
     def remove(self, prefix: bytes) -> None:
         """Remove an existing policy."""
@@ -305,6 +309,7 @@ class PolicyTable:
         self._schema_bytes.clear()
         self.size_bytes -= _policy_bytes(entry.policy)
         self.requires_rollouts -= entry.policy.require_rollout
+        self.secrets -= entry.policy.secret
 
     def _relink(self, start: int, prefix: bytes, old: _Entry | None, new: _Entry | None) -> None:
         """Update the parents and rules of the entries under a prefix, which begin at ``start``."""

@@ -75,8 +75,7 @@ SPELLING = Rule(
     name="put of a secret's other spelling in its own layer",
     given=PUT.given,
     prepare=read_layers,
-    ways={name: way for name, way in PUT.ways.items() if name not in ("rest", "python")},
-    absent=dict.fromkeys(("rest", "python"), "a put that creates no override is plain"),
+    ways=PUT.ways,
     outcomes=[
         Rejected(
             "spelling",
@@ -86,6 +85,24 @@ SPELLING = Rule(
         ),
         Done("spelling, asked for", ("shop/DB_PIN", "--unmask"), {"shop/DB_PIN": "x"}),
         Done("similar name", ("shop/db-pinned", ""), {"shop/db-pinned": "x"}),
+    ],
+)
+
+UNDEFINED = Rule(
+    name="put beside a secret of a service that is neither defined nor running",
+    given={f"config/{PIN}": "hunter2", "config/shop/db.pin": ""},
+    prepare=mask(f"config/{PIN}"),
+    ways=PUT.ways,
+    outcomes=[
+        Rejected("spelling", ("config/shop/DB_PIN", ""), "another spelling", kind="unmasks_secret"),
+        Rejected(
+            "placeholder's value",
+            ("config/shop/db.pin", ""),
+            "another spelling",
+            kind="unmasks_secret",
+        ),
+        Done("asked for", ("config/shop/DB_PIN", "--unmask"), {"config/shop/DB_PIN": "x"}),
+        Done("another property", ("config/shop/DB_HOST", ""), {"config/shop/DB_HOST": "x"}),
     ],
 )
 
@@ -112,9 +129,17 @@ WHOLE_FILE = Rule(
 )
 
 
-@rows(OVERRIDE, PUT, SPELLING, WHOLE_FILE)
+@rows(OVERRIDE, PUT, SPELLING, UNDEFINED, WHOLE_FILE)
 def test_rule(row, site):
     row.check(site)
+
+
+def test_list_of_an_undefined_service_cannot_gain_a_secret_over_rest(site):
+    site.db.put("config/shop/users", '[{"pin": ""}]')
+    mask("config/shop/users/0/pin")(site)
+    with pytest.raises(RejectedError, match="would unmask"):
+        site.rest("PUT", "/v1/kv/config/shop/users", '[{"pin": "hunter2"}]')
+    site.rest("PUT", "/v1/kv/config/shop/users", '[{"pin": "", "name": "ann"}]')
 
 
 def test_key_that_was_unmasked_on_purpose_stays_writable(shop):

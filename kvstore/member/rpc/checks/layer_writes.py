@@ -5,12 +5,13 @@ from collections.abc import Collection
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.nested_keys import is_nested, parents_of
+from kvstore.member.rpc.checks.secret_holders import secrets_inside
 from kvstore.member.rpc.checks.writes import GateReads
 from kvstore.member.rpc.prefix_reads import range_of
 from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.readers.layout import has_keys_under
 from kvstore.store.mvcc.footprint import Detail
-lazy from kvstore.changes.layout import TOP_FOLDERS, layouts_of
+lazy from kvstore.changes.layout import TOP_FOLDERS, folder_of, layouts_of
 lazy from kvstore.member.rpc.checks.same_type import is_plain_update, may_lose_type
 
 
@@ -25,6 +26,9 @@ class LayerWrites:
                                  that keeps its type         type, or was a placeholder
     a deletion                   always                      in a later layer
     ===========================  ==========================  ===============================
+
+    An unmasked key in a layer with a secret may be another spelling of it, or a list that holds it.
+    Its first real value is therefore checked, and each value of such a list.
     """
 
     def __init__(self, backend: Backend, readers: CheckedReaders) -> None:
@@ -38,7 +42,17 @@ class LayerWrites:
             return False
         store = self._applier.machine.store
         if (record := store.get(key)) is None:
-            return is_read or self._is_override(key, reads) or self._is_nested(key, reads)
+            return (
+                is_read
+                or self._is_override(key, reads)
+                or self._is_nested(key, reads)
+                or self._is_beside_secret(key, reads)
+            )
+        if store.policies.secrets and (
+            secrets_inside(store, key)
+            or (is_placeholder(record.value) and self._is_beside_secret(key, reads))
+        ):
+            return True
         is_override = self._is_override(key, reads)
         reads.append((Detail.TYPES if is_read or is_override else Detail.NAMES, key, b""))
         if is_read:
@@ -70,3 +84,13 @@ class LayerWrites:
                 if is_nested(self._applier.machine.store, first, key):
                     return True
         return False
+
+    def _is_beside_secret(self, key: bytes, reads: GateReads) -> bool:
+        if not (layer := folder_of(key)):
+            return False
+        policies, (start, end) = self._applier.machine.policies, range_of(layer)
+        # This member may not have applied the layer's first secret policy yet.
+        reads.append((Detail.POLICIES, start, end))
+        if not policies.secrets or policies.is_secret(key):
+            return False
+        return any(each.secret for each in policies.overlapping(start, end))

@@ -67,7 +67,7 @@ async def _respelled(
 ) -> dict[bytes, bytes]:
     """Return the secret that each new key spells differently."""
     store = backend.machine.store
-    if not (puts and store.policies):
+    if not (puts and store.policies.secrets):
         return {}
 
     def secret_prefixes(prefix: bytes) -> list[bytes]:

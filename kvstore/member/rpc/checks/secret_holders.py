@@ -41,9 +41,8 @@ async def find_holders(backend: Backend, checker: Checker, writes: Writes) -> li
     store, client = backend.machine.store, (writes.identity.user, writes.caller.address)
     hints, may_read = writes.hints, writes.may_read
     findings: list[t.Notice] = []
-    for put in writes.puts if len(store.policies) else ():
-        below = store.policies.overlapping(*range_of(put.key))
-        prefixes = [each.prefix for each in below if each.secret and may_hold(put.key, each.prefix)]
+    for put in writes.puts if store.policies.secrets else ():
+        prefixes = secrets_inside(store, put.key)
         if not prefixes or not _may_expose(store, put.key, put.value, hints.get(put.key, "")):
             continue
         # A comparison with a value that the caller may not read would let it test guesses.
@@ -53,6 +52,12 @@ async def find_holders(backend: Backend, checker: Checker, writes: Writes) -> li
             text = escape_text(problem) if len(findings) < NAMES_MAX else ""
             findings.append(t.Notice("warning", t.NoticeKind.UNMASKS_SECRET, text, put.key))
     return findings
+
+
+def secrets_inside(store: Store, key: bytes) -> list[bytes]:
+    """Return the prefixes of the secret policies that may name a part of a key's value."""
+    below = store.policies.overlapping(*range_of(key))
+    return [each.prefix for each in below if each.secret and may_hold(key, each.prefix)]
 
 
 def _may_expose(store: Store, key: bytes, value: bytes, hint: str) -> bool:

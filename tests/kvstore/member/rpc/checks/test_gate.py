@@ -4,6 +4,7 @@ import asyncio
 
 from kvstore import types as t
 from kvstore.types.definitions import Definition, definition_key, encode_definition
+from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import define
 from tests.support.cluster import Cluster
 from tests.support.restarts import restart
@@ -115,3 +116,29 @@ async def test_layout_selects_only_overrides_and_nested_keys(cluster: Cluster) -
         (b"secrets/mail/a", None),
     }
     assert_checked(cluster, checked, plain)
+
+
+@scenario(size=1)
+async def test_secret_selects_only_the_unmasked_new_keys_of_its_layer(cluster: Cluster) -> None:
+    host, new = cluster[0], (b"config/shop/new", b"x")
+    await host.put(b"config/shop/a", b"text")
+    plain: set[Write] = {
+        (key, b"x") for key in (b"config/shop/a", b"config/shop/pin", b"config/mail/new")
+    }
+    await host.call("policy_set", t.PolicySetRequest(t.Policy(b"config/shop/pin", secret=True)))
+    assert_checked(cluster, {new}, plain)
+    await host.call("policy_delete", t.PolicyDeleteRequest(b"config/shop/pin"))
+    assert_checked(cluster, set(), {new})
+
+
+@scenario(1, 2)
+async def test_stale_follower_cannot_write_past_the_first_secret_policy(cluster: Cluster) -> None:
+    leader, (behind, _) = await cluster.wait_leader(), await cluster.followers()
+    await leader.put(b"config/shop/db/pin", b"hunter2")
+    await cluster.wait_equal()
+    behind.pause(0.3)
+    policy = t.Policy(b"config/shop/db/pin", secret=True)
+    await leader.call("policy_set", t.PolicySetRequest(policy))
+    assert not behind.machine.policies.secrets
+    response = await RestClient(behind)("PUT", "/v1/kv/config/shop/DB_PIN", b"hunter3")
+    assert response.json["kind"] == "unmasks_secret"
