@@ -1,6 +1,6 @@
 """Plans a copy or a rename of keys in one revision, with their types."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
@@ -16,6 +16,7 @@ from kvstore.client import prefix_end
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import completed_prefix
+from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import Listing
 from kvstore.documents.type_markers import is_marker, marker_prefix, subject_of
@@ -23,7 +24,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.prefixes import check_all_keys
 from kvstore.util.prefixes import common_prefix
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import escape_bytes, noun_with_names
 
 
 async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) -> Draft:
@@ -66,6 +67,10 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     leases = {names[key]: item.lease for key, item in sources.items.items() if item.lease}
     losses = policies.rename_warnings(listed.items())
     notices = [t.Notice.warning(t.NoticeKind.LOST_RULE, each) for each in losses]
+    # The console overwrites only the secrets that its user selects.
+    if not request.for_console and (secrets := _overwritten_secrets(changes, policies, request)):
+        warning = f"this overwrites the {noun_with_names('secret', secrets)}"
+        notices.append(t.Notice.warning(t.NoticeKind.PLAN, warning))
     if secret_prefixes := [each.prefix for each in new_policies]:
         notices.append(policy_notice(secret_prefixes))
     if copy.move:
@@ -88,6 +93,21 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
         retires=copy.is_folder,
         secret_prefixes=secret_prefixes,
     )
+
+
+def _overwritten_secrets(
+    changes: Sequence[PlannedChange], policies: Policies, request: t.ChangeRequest
+) -> list[str]:
+    """Name the secrets that lose a real value. A request may select only some of the keys."""
+    selected = {each.key for each in request.planned}
+    return [
+        escape_bytes(each.key)
+        for each in changes
+        if each.before is not None and each.before.value != each.value
+        if each.key in selected or not selected
+        if t.is_secret_value(policies, each.key, each.before.value)
+        if not is_placeholder(each.before.value)
+    ]
 
 
 def _too_large(error: KvError) -> KvError:

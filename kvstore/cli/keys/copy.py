@@ -28,7 +28,9 @@ def _copy_parameters(function: Callable[..., Any]) -> Callable[..., Any]:
         click.argument("source_key", metavar="SOURCE"),
         click.argument("target_key", metavar="TARGET"),
         click.option("--prefix", is_flag=True, help="SOURCE and TARGET are folders of keys."),
-        click.option("--overwrite", is_flag=True, help="Replace keys that already exist."),
+        click.option(
+            "--overwrite", is_flag=True, help="Replace keys that already exist, even secrets."
+        ),
         unmask_option,
         force_option,
         message_option,

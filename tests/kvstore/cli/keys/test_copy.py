@@ -90,6 +90,18 @@ def test_secret_leaves_its_policy_only_on_request(run, db, command, secret):
     assert stored(db)["new/listen"] == "80"
 
 
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_plan_names_the_secrets_that_lose_their_values(run, db, command):
+    for name, value in {"port": "hunter2", "debug": "false", "x.io/team": ""}.items():
+        db.put(f"new/{name}", value)
+    line = (command, "--prefix", "app/", "new/", "--overwrite")
+    assert "secret" not in run(*line, "--dry-run")[2]
+    set_policy(db, b"new/", secret=True)
+    warning = "warning: this overwrites the secret new/port\n"
+    assert run(*line, "--dry-run")[::2] == run(*line)[::2] == (0, warning)
+    assert stored(db)["new/port"] == "80"
+
+
 def secret_prefixes(db):
     return [each.prefix for each in Client.of(db.transport).policy_list().policies if each.secret]
 
