@@ -14,12 +14,14 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client
-from kvstore.client.lowlevel import is_unknown_call
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.documents.output import FORMATS
 from kvstore.errors import Code, KvError, KvstoreError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.hints import print_error
 from kvstore.types import calls
+from kvstore.types.definitions import checked_host
+lazy from kvstore.client.settings.definitions import fetch_definition
 lazy from kvstore.member.api.rest.explain import explanation_body
 
 DIFFERENT: Final = 1
@@ -30,11 +32,19 @@ FAILED: Final = 2
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("prefixes", metavar="PREFIX...", nargs=-1)
 @click.option("--prefix", "named", multiple=True, hidden=True)
+@click.option("--service", metavar="NAME", help="Take the layers from this service's definition.")
+@click.option(
+    "--host",
+    metavar="NAME",
+    default="",
+    help="Replaces {host} in a service's layers. Without it, such layers are omitted.",
+)
 @click.option(
     "--against",
-    metavar="PREFIX",
+    metavar="PREFIX|NAME",
     multiple=True,
-    help="Compare with the document of this prefix. Repeat it for layers.",
+    help="Compare with the document of this prefix. Repeat it for layers. With --service, a name "
+    "without a slash is another service.",
 )
 @click.option(
     "--format",
@@ -53,29 +63,42 @@ def explain(
     against: Sequence[str],
     format_name: str,
     *,
+    service: str | None,
+    host: str,
     revision: int,
     moment: datetime | None,
     reveal: bool,
 ) -> int:
     """Show where each value of a merged document comes from.
 
-    Each PREFIX is a layer, and later layers override earlier ones. A property is listed with its
-    type, its key, that key's author and time, and the keys that it overrides.
+    Name the document with --service, or list its layers, of which later ones override earlier ones.
+    A property is listed with its type, its key, that key's author and time, and the keys that it
+    overrides.
 
     With --against, only the differences between two documents are listed. The exit code is then 0
     if there are none, 1 if there are some, and 2 on error.
     """
-    if bool(prefixes) == bool(named):
-        raise click.UsageError("name the layers in order, either as arguments or with --prefix")
-    layers = prefixes or named
+    sources = [each for each in (prefixes, named, [] if service is None else [service]) if each]
+    if len(sources) != 1:
+        raise click.UsageError(
+            "pass --service, or name the layers in order, either as arguments or with --prefix"
+        )
+    if host and service is None:
+        raise click.UsageError("--host needs --service")
+    (names,) = sources
     request = t.ConfigExplainRequest(
-        list(map(encoded, layers)), list(map(encoded, against)), format_name, reveal
+        list(map(encoded, names)), list(map(encoded, against)), format_name, reveal
     )
     if isinstance(point := point_of(revision, moment), datetime):
         request.time = max(int(point.timestamp() * 1000), 1)
     else:
         request.revision = point
     try:
+        if service is not None:
+            request.prefixes = _layers_of(client, service, host)
+            request.against = [
+                *([encoded(it)] if "/" in it else _layers_of(client, it, host)) for it in against
+            ]
         response = _fetch_explanation(client, request)
     except KvstoreError as error:
         if not against:
@@ -88,9 +111,13 @@ def explain(
         for item in response.properties:
             write_lines(*_property_lines(item))
         for difference in response.differences:
-            write_lines(*_difference_lines(difference, layers, against))
+            write_lines(*_difference_lines(difference, names, against))
     print_warnings(list(map(escape_text, response.warnings)))
     return DIFFERENT if response.differences else 0
+
+
+def _layers_of(client: Client, service: str, host: str) -> list[bytes]:
+    return run(fetch_definition(client.transport, service)).layers_on(checked_host(host))
 
 
 def _fetch_explanation(client: Client, request: t.ConfigExplainRequest) -> t.ConfigExplainResponse:

@@ -39,6 +39,23 @@ def test_comparison_exits_as_diff_does(run, db):
     assert run("explain", "a/", "--against", "b/")[0] == run("explain")[0] == 2
 
 
+def test_service_stands_for_the_layers_of_its_definition(run, db):
+    db.apply("config/shop/", {"port": 1})
+    db.apply("config/shop-staging/", {"port": 1, "debug": True})
+    db.put("hosts/a/port", "2")
+    run("service", "add", "shop", "--prefix=config/shop/", "--prefix=hosts/{host}/")
+    run("service", "add", "shop-staging")
+    shop = ("explain", "--service", "shop")
+    assert run(*shop) == run("explain", "config/shop/")
+    assert run(*shop, "--host", "a") == run("explain", "config/shop/", "hosts/a/")
+    assert run(*shop, "--against", "config/shop/") == (0, b"", "")
+    code, out, errors = run(*shop, "--against", "shop-staging")
+    assert (code, out.splitlines()[0], errors) == (1, b"debug: only in shop-staging", "")
+    code, _, errors = run(*shop, "--against", "shpo")
+    assert (code, "kvstore service add shpo" in errors) == (2, True)
+    assert run(*shop, "config/shop/")[0] == run("explain", "config/shop/", "--host=a")[0] == 2
+
+
 def test_etcd_is_not_reported_as_a_missing_prefix(run, fake):
     fake.responses["config_explain"] = KvError(Code.NOT_FOUND, "Not Found")
     assert "does not support explain" in run("explain", "a/")[2]
