@@ -53,6 +53,7 @@ class CheckHandlers:
     Attributes:
         gate: Decides which plain writes need the checks.
         readers_under: Lists what the keys under a prefix are checked for. It does not authorize.
+        definitions_under: Returns the definitions among those, also without authorizing.
     """
 
     def __init__(
@@ -70,9 +71,10 @@ class CheckHandlers:
         self._in_progress = RequestPool(CHECKS_MAX, "checks")
         self._checked_readers = readers
         self.readers_under = readers.under
+        self.definitions_under = readers.definitions
         self.types = types = TypeCheck(backend, checker, tasks)
         self._puts = PutCheck(backend, checker)
-        self._readers = ReaderChecks(access, documents)
+        self._readers = ReaderChecks(access, documents, readers)
         in_layers = LayerWrites(backend, readers)
         self._masking = (
             MemberCheck(partial(find_overridden_secrets, backend, documents)),

@@ -9,7 +9,7 @@ Every reader is checked, but few documents are built:
 """
 
 import hashlib
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 
@@ -23,6 +23,7 @@ from kvstore.member.rpc.checks.retyping import keep_types
 from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.document_reads.documents import Documents
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.visibility import HIDDEN
 from kvstore.schemas.checker import key_text
@@ -30,9 +31,10 @@ from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.quoting import NAMES_MAX, command, counted, some_of
 from kvstore.util.time_slicing import Budget, Sliced
 lazy from kvstore.documents.properties import PROPERTY_OF
+lazy from kvstore.member.rpc.checks.deliberate_overrides import find_deliberate
 lazy from kvstore.member.rpc.checks.overrides import Misfit
 lazy from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
-lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, Verdict, Verdicts, format_of
+lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, LostValue, Verdict, Verdicts, format_of
 
 VERDICTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """The memory for verdicts, which holds about 10,000."""
@@ -59,9 +61,10 @@ class _Selection(NamedTuple):
 class ReaderChecks:
     """The state that a member's checks of readers share."""
 
-    def __init__(self, access: SystemAccess, documents: Documents) -> None:
+    def __init__(self, access: SystemAccess, documents: Documents, readers: CheckedReaders) -> None:
         self._access = access
         self._documents = documents
+        self._readers = readers
         self._turns = Turns()
         self._verdicts: ResultCache[Verdict] = ResultCache(VERDICTS_BYTES_MAX)
 
@@ -74,7 +77,7 @@ class ReaderChecks:
         if not writes.readers:
             return []
         check = _ReaderCheck(self._access, self._documents, self._turns, self._verdicts, writes)
-        return await check.run()
+        return await check.run(self._readers)
 
 
 class _ReaderCheck:
@@ -103,7 +106,7 @@ class _ReaderCheck:
         # A delegated schema applies only to the layers that its admins may read.
         self._inputs: Hashable = digest, machine.policies.revision, machine.auth.revision
 
-    async def run(self) -> list[t.Notice]:
+    async def run(self, readers: CheckedReaders) -> list[t.Notice]:
         groups = await self._access.sliced(self._affected)
         groups = await self._access.sliced(partial(self._at_risk, groups))
         broken: list[str] = []
@@ -112,6 +115,7 @@ class _ReaderCheck:
         retyped: dict[bytes, str] = {}
         # By each shared document that is known to break a reader: those that were not built.
         skipped: dict[_Selection, int] = {}
+        lost: list[tuple[_Group, Sequence[LostValue]]] = []
         for group in groups:
             whole = _Selection.of(group[0])
             shared = whole._replace(layers=await self._changed.related(whole.layers))
@@ -128,6 +132,8 @@ class _ReaderCheck:
             if group[0].is_layout:
                 continue
             cause = await self._cause(verdict, source) if verdict.problem else ""
+            if verdict.lost and not (verdict.problem and verdict.was_served):
+                lost.append((group, verdict.lost))
             if not (effect := self._effect(group[0], verdict, source.layers, cause)):
                 continue
             line = f"{self._subject(group)}: {effect}"
@@ -138,6 +144,10 @@ class _ReaderCheck:
                 skipped[shared] = 0
             else:
                 warnings.append(line)
+        if lost:
+            definitions = await readers.definitions(self._writes.request.common_prefix)
+            deliberate = await self._access.sliced(partial(find_deliberate, definitions, lost))
+            warnings += filter(None, (self._describe_lost(*each, deliberate) for each in lost))
         if others := sum(skipped.values()):
             warnings.append(f"{counted(others, 'other reader')} of these keys may break too")
         misfits = [self._describe_misfit(*each) for each in list(mistyped.items())[:NAMES_MAX]]
@@ -245,22 +255,26 @@ class _ReaderCheck:
             return f"with this change, reading it fails: {cause}"
         if unexpected := [it for it in emptied if (it, *reader.prefixes) not in self._optional]:
             return f"with this change, {some_of(list(map(key_text, unexpected)))} has no keys"
-        merge = _describe_merge(verdict.surprises, may_read=may_read)
-        return "; ".join(filter(None, (merge, self._describe_lost(verdict))))
+        return _describe_merge(verdict.surprises, may_read=may_read)
 
     @cached_property
     def _optional(self) -> set[Layers]:
         """Each optional layer, followed by all layers of its service. A report names none."""
         return {(it, *each.prefixes) for each in self._writes.readers for it in each.optional}
 
-    def _describe_lost(self, verdict: Verdict) -> str:
+    def _describe_lost(
+        self, group: _Group, values: Sequence[LostValue], deliberate: Collection[LostValue]
+    ) -> str:
         writes = self._writes
         # A value that the caller may not read counts as changed, or it could test guesses.
-        lost = (each for each in verdict.lost if each.is_changed or not writes.may_read(each.key))
-        keys = list(dict.fromkeys(key_text(writes.shown(each.overriding_key)) for each in lost))
-        if not keys:
+        changed = (each for each in values if each.is_changed or not writes.may_read(each.key))
+        keys = (writes.shown(each.overriding_key) for each in changed if each not in deliberate)
+        if not (names := list(map(key_text, dict.fromkeys(keys)))):
             return ""
-        return f"a changed value has no effect there, because it is overridden by {some_of(keys)}"
+        return (
+            f"{self._subject(group)}: a changed value has no effect there, because it is "
+            f"overridden by {some_of(names)}"
+        )
 
     def _describe_misfit(self, key: bytes, misfit: Misfit) -> str:
         return (

@@ -1,7 +1,7 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final
@@ -22,7 +22,11 @@ from kvstore.member.rpc.policy.delegated import takeover_warnings
 from kvstore.member.rpc.policy.dependencies import add_secret_reads, add_value_reads
 from kvstore.member.rpc.policy.prefix_quota import low_quota_warning
 from kvstore.member.rpc.policy.proposer import PolicyProposer
-from kvstore.member.rpc.policy.reach import exemption_warnings, neighbor_warnings
+from kvstore.member.rpc.policy.reach import (
+    direct_layer_warnings,
+    exemption_warnings,
+    neighbor_warnings,
+)
 from kvstore.member.rpc.policy.stored_losses import policies_after
 from kvstore.member.rpc.policy.write_guard import stored_file
 from kvstore.member.rpc.prefix_reads import chunks, range_of
@@ -48,6 +52,7 @@ from kvstore.store.auth.store import AuthStore
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.types.definitions import definition_key
 from kvstore.types.prefixes import GATEWAY, GATEWAYS, SERVICES
 lazy from kvstore.changes.layout import TOP_FOLDERS, config_of_secrets
 lazy from kvstore.member.rpc.checks.spanning_rules import SpanningCheck, distinct, reported_layers
@@ -212,7 +217,7 @@ class PolicyHandlers:
             warnings += neighbors
             warnings += takeover_warnings(response.policy, response.previous)
             warnings += exemption_warnings(self._backend, response.policy, response.previous)
-            warnings += self._rollout_warnings(response.policy, response.previous)
+            warnings += await self._rollout_warnings(response.policy, response.previous, identity)
             if response.previous or (request.policy and request.policy.secret):
                 warnings += await secret_policy_warnings(self._backend, response.policy, identity)
             if not request.dry_run:
@@ -351,21 +356,28 @@ class PolicyHandlers:
             )
         return await neighbor_warnings(self._backend, prefix)
 
-    def _rollout_warnings(self, policy: t.Policy | None, old: t.Policy | None) -> Iterator[str]:
-        """Yield the warnings about a change that starts to require rollouts."""
+    async def _rollout_warnings(
+        self, policy: t.Policy | None, old: t.Policy | None, identity: Identity
+    ) -> list[str]:
+        """Return the warnings about a change that starts to require rollouts."""
         if policy is None or not policy.require_rollout or (old and old.require_rollout):
-            return
+            return []
+        warnings = []
         if not self._backend.machine.auth.enabled:
-            yield (
+            warnings.append(
                 "Authentication is disabled, so any client can remove the rollout requirement, or "
                 "bypass it with --emergency."
             )
-        for prefix in _LEASED_PREFIXES:
-            if overlaps(prefix, [policy.prefix]):
-                yield (
-                    f"Services and gateways cannot register under {prefix.decode()} where a "
-                    "rollout is required; use a prefix that holds only configuration."
-                )
+        warnings += [
+            f"Services and gateways cannot register under {prefix.decode()} where a rollout is "
+            "required; use a prefix that holds only configuration."
+            for prefix in _LEASED_PREFIXES
+            if overlaps(prefix, [policy.prefix])
+        ]
+        definitions = await self._checks.definitions_under(policy.prefix)
+        may_read = read_coverage(self._backend.machine.auth, identity).covers_key
+        readable = {name: it for name, it in definitions.items() if may_read(definition_key(name))}
+        return warnings + direct_layer_warnings(self._backend, policy.prefix, readable)
 
     async def _check_rollout_rules(self, policy: t.Policy | None, old: t.Policy | None) -> None:
         """Check that the rollout rules that a change turns on can be enforced."""

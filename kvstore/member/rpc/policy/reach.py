@@ -1,13 +1,15 @@
 """Names the keys that a new rule covers although its policy does not name them, or misses."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import aclosing
 
 from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.schemas.checker import key_text
-from kvstore.util.quoting import some_of
+from kvstore.types.definitions import HOST, Definition
+from kvstore.util.quoting import command, some_of
+lazy from kvstore.changes.layout import BASE_LAYER, main_layer, unpromoted_layers
 lazy from kvstore.changes.unmasked import describe_neighbors
 
 
@@ -36,3 +38,29 @@ def exemption_warnings(
             f"Messages stay optional under the nested policies on {some_of(optional)}; to require "
             "them there, run 'kvstore policy set PREFIX --require-message' for each."
         )
+
+
+def direct_layer_warnings(
+    backend: Backend, prefix: bytes, definitions: Mapping[str, Definition]
+) -> list[str]:
+    """Name the other own layers of the services whose layer is about to require rollouts."""
+    policies = backend.machine.policies
+    direct: dict[bytes, None] = {}
+    for name, definition in definitions.items():
+        own = _own_folders(name, definition)
+        others = [each for each in own if not each.startswith(prefix)]
+        if len(others) < len(own):
+            direct |= dict.fromkeys(it for it in others if policies.rollout_policy(it) is None)
+    if not direct:
+        return []
+    advice = command("kvstore", "policy", "set", next(iter(direct)), "--require-rollout")
+    return [
+        f"Direct writes to {some_of(list(map(key_text, direct)))} still reach the same instances; "
+        f"to require rollouts there too, set the rule on each, as in: {advice}"
+    ]
+
+
+def _own_folders(name: str, definition: Definition) -> list[bytes]:
+    main = main_layer(name, definition)
+    layers = [main, *unpromoted_layers(name, definition)] if main else definition.layers
+    return [each.partition(HOST)[0].encode() for each in layers if each != BASE_LAYER]

@@ -73,6 +73,10 @@ class CheckedReaders:
             readers += await self._access.sliced(layout)
         return readers
 
+    async def definitions(self, prefix: bytes) -> dict[str, Definition]:
+        """Return the definitions that may have a layer above or below a prefix, by name."""
+        return await self._definitions.under(prefix)
+
     async def file_layers(self, prefix: bytes) -> list[list[bytes]]:
         """List the layers of the services and instances that read a prefix's keys as files."""
         definitions = {
