@@ -15,10 +15,11 @@ lazy from kvstore.changes import engine, writer
 lazy from kvstore.changes.consequences.reader import Reader
 lazy from kvstore.changes.errors import is_too_large
 lazy from kvstore.changes.permissions import forbidden_keys
+lazy from kvstore.changes.plan import Plan
 lazy from kvstore.changes.policies import Policies
 lazy from kvstore.changes.rollouts import PrefixActivity
 lazy from kvstore.changes.send import Send, send_batch
-lazy from kvstore.documents.planning.changes import PlannedChange, always_false
+lazy from kvstore.documents.planning.changes import always_false
 lazy from kvstore.routes.kept_routes import KeptRoutes
 lazy from kvstore.schemas.missing import removal_advice
 
@@ -86,16 +87,24 @@ def run_change(
     return response
 
 
-def write_in_parts(
-    transport: Transport, changes: Sequence[PlannedChange], retry: Retry, progress: Progress
-) -> int:
-    """Write a plan that a dry run has just checked, and return its last revision.
+def write_previewed(
+    transport: Transport, preview: t.ChangeResponse, retry: Retry, progress: Progress
+) -> int | None:
+    """Write the keys or the promotion that a dry run has just checked, to avoid planning twice.
+
+    Returns:
+        The last revision, or None if the change needs ``run_change``: a member makes the change
+        that it has planned atomic with its checks, and only the engine records other keys' types.
 
     Raises:
         KvError: A key has changed, or a call failed.
     """
-    host = _host(transport, retry, progress)
-    return run(writer.write_all(host, run(writer.split(host, changes))))
+    # The engine has no header if it runs in this process.
+    if preview.header is not None or preview.hints:
+        return None
+    changes, is_split = Plan.of_response(preview).changes, preview.transactions > 1
+    host = _host(transport, retry, progress if is_split else None)
+    return run(writer.write_all(host, run(writer.split(host, changes)) if is_split else [changes]))
 
 
 def _host(transport: Transport, retry: Retry | None, progress: Progress | None) -> ClientHost:

@@ -16,6 +16,7 @@ from kvstore.types import (
     calls,
 )
 from kvstore.util.quoting import escape_bytes
+lazy from kvstore.changes.errors import is_rejection
 
 BATCH_MAX: Final = 128
 """The servers' default limit on operations per transaction."""
@@ -35,6 +36,23 @@ async def check_writable(send: Send, keys: Iterable[bytes]) -> None:
 
 async def forbidden_keys(send: Send, keys: Sequence[bytes]) -> set[bytes]:
     """Return the keys that the user may not write."""
+    if len(keys) > BATCH_MAX and await _may_write_range(send, min(keys), max(keys) + b"\0"):
+        return set()
+    return await _forbidden_among(send, keys)
+
+
+async def _may_write_range(send: Send, start: bytes, end: bytes) -> bool:
+    try:
+        await _probe(send, [DeleteRangeRequest(start, end)])
+    except KvError as error:
+        # The range may also have other keys, which have other permissions or rules.
+        if error != DENIED and not is_rejection(error):
+            raise
+        return False
+    return True
+
+
+async def _forbidden_among(send: Send, keys: Sequence[bytes]) -> set[bytes]:
     if not keys:
         return set()
     if len(keys) <= BATCH_MAX:
@@ -48,7 +66,7 @@ async def forbidden_keys(send: Send, keys: Sequence[bytes]) -> set[bytes]:
         else:
             return set()
     half = len(keys) // 2
-    return await forbidden_keys(send, keys[:half]) | await forbidden_keys(send, keys[half:])
+    return await _forbidden_among(send, keys[:half]) | await _forbidden_among(send, keys[half:])
 
 
 async def check_deletable(send: Send, requests: Sequence[DeleteRangeRequest]) -> None:

@@ -51,7 +51,10 @@ class PreviewedChange:
         if plan.changes and not self._options["dry_run"]:
             if asks:
                 self._committer.confirm(self.preview, plan.counts())
-            revision = self._send(replace(request, planned=self.preview.planned())).revision
+            elif request.promote:
+                revision = self._committer.write_previewed(self.preview)
+            if revision is None:
+                revision = self._send(replace(request, planned=self.preview.planned())).revision
         if self._as_json:
             fixes = [each.key for each in plan.notices if each.kind == t.NoticeKind.KEPT_FIX]
             keys_only = self._options["keys_only"]

@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from kvstore import types as t
-from kvstore.changes.client import Progress, RejectedError, run_change
+from kvstore.changes.client import Progress, RejectedError, run_change, write_previewed
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.common.retry import print_status, with_retries
@@ -30,23 +30,33 @@ class Committer:
     def __init__(self, client: Client, rollout_advice: str = "") -> None:
         self._client = client
         self._rollout_advice = rollout_advice
+        self._retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
+        self._prefix = b""
+        """The target of a previewed promotion, whose request may name a service instead."""
         self._shown: set[str] = set()
         self._progress = 0, 0
         self.undo = ""
 
     def send(self, request: t.ChangeRequest) -> t.ChangeResponse:
         """Run a request. Raises as ``run_change`` does, and says how much was written."""
-        with self.reporting(request.prefix) as progress:
-            return run_change(
+        with self._reporting(self._prefix or request.prefix) as progress:
+            response = run_change(
                 self._client.transport,
                 request,
-                retry=partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS),
+                retry=self._retry,
                 progress=progress,
                 rollout_advice=self._rollout_advice,
             )
+        self._prefix = response.prefix if request.promote else b""
+        return response
+
+    def write_previewed(self, preview: t.ChangeResponse) -> int | None:
+        """Call ``write_previewed``, and say how much was written if it fails."""
+        with self._reporting(preview.prefix) as progress:
+            return write_previewed(self._client.transport, preview, self._retry, progress)
 
     @contextmanager
-    def reporting(self, prefix: bytes) -> Iterator[Progress]:
+    def _reporting(self, prefix: bytes) -> Iterator[Progress]:
         """Follow the transactions of a change, and say how many were written if it fails."""
         try:
             yield partial(self._on_progress, prefix)

@@ -3,7 +3,6 @@
 import logging
 import sys
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,7 @@ import click
 from kvstore.changes.plan import Plan
 from kvstore.cli.common import logs
 from kvstore.cli.common.changing import unmask_option
-from kvstore.cli.common.commit import RETRY_TIMEOUT_SECONDS, Committer
+from kvstore.cli.common.commit import Committer
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.following import follow_cluster
@@ -44,7 +43,7 @@ from kvstore.documents.parsing.reader import format_of
 from kvstore.documents.planning.source import DIRTY
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.rollouts.api import RolloutApi
-from kvstore.tools.common.retry import print_status, with_retries
+from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.tools.gitops.source_plan import SourcePlan, default_message, plan_source
 from kvstore.tools.gitops.sources import SourcePoller
@@ -195,9 +194,7 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
         return None
     revision = None
     if yes:
-        retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
-        with committer.reporting(planned.request.prefix) as progress:
-            revision = planned.write_parts(Store(client.transport), retry, progress)
+        revision = committer.write_previewed(planned.preview)
     else:
         # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())

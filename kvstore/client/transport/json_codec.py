@@ -29,6 +29,8 @@ _TYPES = {
     FieldKind.MESSAGE: msgspec.Struct,
 }
 """The Python type of each field kind. All other kinds are int."""
+_SCALARS = frozenset({bytes, str, bool, int})
+_BINARY = (bytes, bytearray, memoryview)
 
 
 def as_bytes(name: str, value: Data) -> bytes:
@@ -74,9 +76,13 @@ def to_object(message: msgspec.Struct) -> dict[str, Any]:
         value = getattr(message, name)
         if value is default:
             continue
+        if type(value) is kind and kind in _SCALARS:
+            if value or optional:
+                content[name] = value
+            continue
         if kind is bytes and not (optional and value is None):
             value = as_bytes(name, value)
-        elif isinstance(value, bytes | bytearray | memoryview):
+        elif isinstance(value, _BINARY):
             # It would be sent as base64 and misread as a string or number.
             raise TypeError(f"{name} must be {kind.__name__}, not {type(value).__name__}")
         if isinstance(value, msgspec.Struct):

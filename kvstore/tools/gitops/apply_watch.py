@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.changes.client import run_change
+from kvstore.changes.client import run_change, write_previewed
 from kvstore.client import Client, Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
@@ -107,16 +107,16 @@ class ApplyLoop:
             planned.check()
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
-            revision = planned.write_parts(self._store, self._retry, self._log_progress)
-            self._revision = revision or self._commit(planned)
+            self._revision = self._commit(planned)
         planned.record(log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
 
     def _commit(self, planned: SourcePlan) -> int:
-        transport, request = self._store.transport, planned.commit_request()
-        return run_change(
-            transport, request, retry=self._retry, progress=self._log_progress
-        ).revision
+        transport, retry, progress = self._store.transport, self._retry, self._log_progress
+        if revision := write_previewed(transport, planned.preview, retry, progress):
+            return revision
+        request = planned.commit_request()
+        return run_change(transport, request, retry=retry, progress=progress).revision
 
     def _log_progress(self, done: int, total: int) -> None:
         if not done:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.changes.client import Progress, RejectedError, Retry, run_change, write_in_parts
+from kvstore.changes.client import RejectedError, Retry, run_change
 from kvstore.changes.folders.file_warnings import missed_file_warning, whole_file_command
 from kvstore.changes.plan import Plan
 from kvstore.changes.sources.keys import keys_source
@@ -68,17 +68,6 @@ class SourcePlan(NamedTuple):
     def commit_request(self) -> t.ChangeRequest:
         """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
-
-    def write_parts(self, store: Store, retry: Retry, progress: Progress) -> int | None:
-        """Write a plan of several transactions that was just checked, to avoid planning it twice.
-
-        Returns:
-            Its revision, or None if ``commit_request`` is needed: only the engine makes a change
-            atomic with its checks, and records the types of other keys.
-        """
-        if self.preview.transactions <= 1 or self.preview.hints:
-            return None
-        return write_in_parts(store.transport, self.plan.changes, retry, progress)
 
     def record(self, warn: Callable[[str], None], *, is_applied: bool) -> None:
         """Update an export's baseline, so that these changes do not count as someone else's."""
