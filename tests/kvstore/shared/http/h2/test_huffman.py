@@ -32,7 +32,7 @@ def test_invalid_codes_and_padding_are_rejected_like_hpack(string: bytes) -> Non
 
 def test_complete_table_is_small() -> None:
     rows = [huffman._build_row(state) for state in range(huffman._FAILED)]
-    objects = {id(each): each for texts, states in rows for each in (texts, states, *texts)}
-    assert sum(map(sys.getsizeof, [huffman._texts, *objects.values()])) < 2_200_000
+    objects = {id(each): each for strings, states in rows for each in (strings, states, *strings)}
+    assert sum(map(sys.getsizeof, [huffman._strings, *objects.values()])) < 2_200_000
     # Only up to seven bits of padding are final (RFC 7541 §5.2).
     assert len(huffman._final_states) == 8
