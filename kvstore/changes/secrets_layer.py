@@ -36,14 +36,14 @@ async def mask(send: Send, layer: str) -> None:
     """Mask a layer of a definition that was just stored. Its policy keeps its other rules."""
     prefix = layer.encode()
     try:
-        await send(calls.POLICY_CHANGE, _masking(prefix, dry_run=False), idempotent=True)
+        await send(calls.POLICY_CHANGE, masking_request(prefix, dry_run=False), idempotent=True)
     except KvError as error:
         error.hint = f"the definition is stored, but not {layer}'s policy; {masking_advice(prefix)}"
         raise
 
 
 async def _obstacle(send: Send, prefix: bytes) -> str:
-    preview = await send(calls.POLICY_CHANGE, _masking(prefix, dry_run=True))
+    preview = await send(calls.POLICY_CHANGE, masking_request(prefix, dry_run=True))
     before, after = preview.previous, preview.policy
     if before and after and before.delegated and not after.delegated:
         return "that would take its policy from the admin who set it"
@@ -53,6 +53,7 @@ async def _obstacle(send: Send, prefix: bytes) -> str:
     return "it already has keys, whose files would become private" if has_keys else ""
 
 
-def _masking(prefix: bytes, *, dry_run: bool) -> t.PolicyChangeRequest:
+def masking_request(prefix: bytes, *, dry_run: bool) -> t.PolicyChangeRequest:
+    """Return the request that makes a prefix secret, and keeps its other rules."""
     policy = t.Policy(prefix, secret=True)
     return t.PolicyChangeRequest(policy=policy, dry_run=dry_run, may_be_empty=True)

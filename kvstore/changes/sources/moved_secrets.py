@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from kvstore import types as t
 from kvstore.changes.errors import some_keys
 from kvstore.changes.policies import Policies
+from kvstore.changes.secrets_layer import masking_request
 from kvstore.changes.send import Send
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import calls
@@ -20,7 +21,7 @@ async def plan_policies(
 ) -> list[t.Policy]:
     """Return the target's new secret policies, except those that the caller may not set.
 
-    A policy is also left out if it would mask one of the ``bystanders``, which are not renamed.
+    A policy is also omitted if it would mask one of the ``bystanders``, which are not renamed.
     """
     shown = [key for key in bystanders if not policies.is_secret(key)]
     planned = []
@@ -29,7 +30,7 @@ async def plan_policies(
             continue
         try:
             preview = await send(
-                calls.POLICY_CHANGE, _masking(prefix, dry_run=True), idempotent=True
+                calls.POLICY_CHANGE, masking_request(prefix, dry_run=True), idempotent=True
             )
         except KvError as error:
             if ErrorKind.PERMISSION_DENIED.matches(error):
@@ -52,7 +53,7 @@ def policy_notice(prefixes: Sequence[bytes]) -> t.Notice:
 async def set_policies(send: Send, prefixes: Sequence[bytes]) -> None:
     """Make some prefixes secret. Their other rules stay as they are."""
     for prefix in prefixes:
-        await send(calls.POLICY_CHANGE, _masking(prefix, dry_run=False))
+        await send(calls.POLICY_CHANGE, masking_request(prefix, dry_run=False))
 
 
 def _renamed_prefixes(policies: Policies, source: bytes, target: bytes) -> Iterator[bytes]:
@@ -62,8 +63,3 @@ def _renamed_prefixes(policies: Policies, source: bytes, target: bytes) -> Itera
             # The empty prefix would mask every future key of the store.
             if prefix and not policies.is_secret(prefix):
                 yield prefix
-
-
-def _masking(prefix: bytes, *, dry_run: bool) -> t.PolicyChangeRequest:
-    policy = t.Policy(prefix, secret=True)
-    return t.PolicyChangeRequest(policy=policy, dry_run=dry_run, may_be_empty=True)
