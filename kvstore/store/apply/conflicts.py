@@ -12,7 +12,7 @@ import msgspec
 from kvstore.errors import ErrorKind
 from kvstore.store.apply.policies import changed_since
 from kvstore.store.commands import Body, ConflictRanges
-from kvstore.store.mvcc.footprint import Footprint, Ranges, hint_of
+from kvstore.store.mvcc.footprint import Footprint, Ranges, differs_since, hint_of
 from kvstore.store.mvcc.store import Store
 from kvstore.types import OPEN_END, PutRequest
 from kvstore.util.prefixes import common_prefix
@@ -22,6 +22,8 @@ FORMAT_WITH_CONFLICT_RANGES: Final = 10
 """The state format of 0.15.0. Below it, no member proposes conflict ranges."""
 VERSIONS_MAX: Final = 100_000
 """A command that is older than this many versions is rejected. A change needs a new format."""
+OWN_KEY: Final = b""
+"""As a range's key, this stands for the key of each put, so that many puts can form a run."""
 
 _STEP: Final = 256
 """Versions compared between budget checks."""
@@ -33,10 +35,12 @@ class _Scan(msgspec.Struct, gc=False):
     """Some ranges that did not change after the revision ``start``, up to the revision ``end``.
 
     Every key in them has one of the ``prefixes``, which rules out most keys in one call.
+    ``own_detail`` is that of ``OWN_KEY``, or 0. It is not in the footprint, and needs no scan.
     """
 
     footprint: Footprint
     prefixes: tuple[bytes, ...]
+    own_detail: int
     start: int = 0
     end: int = 0
 
@@ -75,19 +79,26 @@ class ConflictCheck:
             return False
         for _ in self._steps(store, conflicts, puts):
             return False
-        prefixes = self._scan_of(conflicts.ranges).prefixes
-        return not [put for put in puts if put.key.startswith(prefixes)]
+        # An earlier put of the run must not change what a later one has read.
+        scan = self._scan_of(conflicts.ranges)
+        if scan.own_detail and len({put.key for put in puts}) < len(puts):
+            return False
+        return not [put for put in puts if put.key.startswith(scan.prefixes)]
 
     def _steps(
         self, store: Store, conflicts: ConflictRanges, bodies: Sequence[Body]
     ) -> Iterator[bool]:
         """Yield True at a conflict, and False where the work may pause."""
         revision, scan = conflicts.revision, self._scan_of(conflicts.ranges)
+        own = [each.key for each in bodies if type(each) is PutRequest] if scan.own_detail else ()
         if conflicts.policy_revision != store.policies.revision:
-            yield scan.footprint.overlaps(changed_since(store.policies, conflicts.policy_revision))
+            changed = changed_since(store.policies, conflicts.policy_revision)
+            yield scan.footprint.overlaps(changed) or any(changed.overlaps(it, b"") for it in own)
         if revision == store.revision:
             return
         if not reaches(store, revision) or _has_new_hint(store, revision, bodies):
+            yield True
+        if any(differs_since(store, key, revision, scan.own_detail) for key in own):
             yield True
         is_continued = scan.start <= revision <= scan.end
         position = store.log_position((scan.end if is_continued else revision) + 1)
@@ -103,9 +114,11 @@ class ConflictCheck:
         if (scan := self._scans.get(ranges)) is None:
             if len(self._scans) >= _SCANS_MAX:
                 self._scans.clear()
-            prefixes = (_prefix_of(key, end) for _, key, end in ranges)
-            few = tuple(prefixes) if len(ranges) <= _PREFIXES_MAX else (b"",)
-            scan = self._scans[ranges] = _Scan(Footprint(ranges), few)
+            others = [each for each in ranges if each[1:] != (OWN_KEY, b"")]
+            own_detail = max((each[0] for each in ranges if each[1:] == (OWN_KEY, b"")), default=0)
+            prefixes = (_prefix_of(key, end) for _, key, end in others)
+            few = tuple(prefixes) if len(others) <= _PREFIXES_MAX else (b"",)
+            scan = self._scans[ranges] = _Scan(Footprint(others), few, own_detail)
         return scan
 
 

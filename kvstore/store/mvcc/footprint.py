@@ -107,6 +107,15 @@ class Footprint:
         return changed.is_everything or any(changed.overlaps(key, end) for _, key, end in self)
 
 
+def differs_since(store: Store, key: bytes, revision: int, detail: int) -> bool:
+    """Return whether a key now differs in some detail from a revision, which must be readable."""
+    current = store.get(key)
+    if current is not None and current.mod_revision <= revision:
+        return False
+    previous = store.get(key, revision)
+    return previous is not current and detail >= _least_detail(store, previous, current)
+
+
 def hint_of(store: Store, record: KeyValue | None) -> str:
     """Return the hint of a key that may not exist."""
     return "" if record is None else store.hints.of(record)

@@ -17,6 +17,7 @@ from kvstore.member.rpc.checks.writes import GateReads, MemberCheck
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.read_set import ReadSet
 from kvstore.store.apply import StateMachine
+from kvstore.store.apply.conflicts import OWN_KEY
 from kvstore.store.mvcc.footprint import VOLATILE, Detail
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.definitions import DEFINITIONS
@@ -37,8 +38,8 @@ class Gate:
         self._machine = machine
         self._puts = [each.applies_to_put for each in checks if each.applies_to_put]
         self._deletions = [each.applies_to_deletion for each in checks if each.applies_to_deletion]
-        self._shared: ReadSet | None = None
-        """The reads of all puts outside layers at one revision, with which they form runs."""
+        self._shared: dict[int, ReadSet | None] = {}
+        """The reads with which puts form runs, by the detail in which each has read its own key."""
 
     def checks_put(self, key: bytes, value: bytes, reads: GateReads | None = None) -> bool:
         """Return whether a put needs the engine."""
@@ -63,14 +64,18 @@ class Gate:
                 return None
         if key.startswith(_SPECIAL):
             return None if key.startswith(CHECKED_PREFIXES) else caller
+        detail = 0
         if reads:
-            return replace(caller, reads=self._read_set(reads))
+            detail, read, range_end = reads[0]
+            if len(reads) > 1 or read != key or range_end:
+                return replace(caller, reads=self._read_set(reads))
         # The state machine itself compares the hint of a put's key.
-        shared = self._shared
+        shared = self._shared.get(detail)
         if shared is None or not shared.is_latest(self._machine().store):
-            shared = self._shared = ReadSet.begin(self._machine())
+            shared = self._shared[detail] = ReadSet.begin(self._machine())
             if shared is not None:
-                shared.seal(_DEFINITIONS)
+                own = ((int(detail), OWN_KEY, b""),) if detail else ()
+                shared.seal((*_DEFINITIONS, *own))
         return replace(caller, reads=shared)
 
     def pass_all(

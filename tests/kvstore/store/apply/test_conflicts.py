@@ -125,6 +125,32 @@ def test_put_conflicts_with_a_new_hint_of_its_own_key() -> None:
     assert is_stale(rig, metadata)
 
 
+@pytest.mark.parametrize("detail", [Detail.NAMES, Detail.TYPES])
+@pytest.mark.parametrize(
+    ("write", "least"),
+    [
+        (PutRequest(b"a/port", b"81"), Detail.VALUES),
+        (PutRequest(b"a/port", b"http"), Detail.TYPES),
+        (DeleteRangeRequest(b"a/port"), Detail.NAMES),
+        (PutRequest(b"a/new", b"1"), Detail.VALUES),
+    ],
+)
+def test_own_key_stands_for_the_key_of_the_put(detail: Detail, write: Body, least: Detail) -> None:
+    rig = layer()
+    metadata = having_read(rig, detail, conflicts.OWN_KEY, b"")
+    rig.write(write)
+    assert is_stale(rig, metadata, PutRequest(b"a/port", b"1")) == (detail >= least)
+
+
+@pytest.mark.parametrize(("prefix", "expected"), [(b"a/", True), (b"b/", False)])
+def test_own_key_conflicts_with_its_policies(prefix: bytes, expected: bool) -> None:
+    rig = layer()
+    ranges = having_read(rig, Detail.NAMES, conflicts.OWN_KEY, b"").conflicts
+    metadata = WriteMetadata(conflicts=ranges)
+    rig.set(prefix, secret=True)
+    assert is_stale(rig, metadata, PutRequest(b"a/port", b"1")) == expected
+
+
 @pytest.mark.parametrize("later", [0, 1])
 def test_compaction_after_the_revision_conflicts_before_any_sweep(later: int) -> None:
     rig = layer()
@@ -178,6 +204,18 @@ def test_put_conflicts_with_an_earlier_one_of_its_run() -> None:
     rig = layer()
     keys = [b"b", b"a/x", b"a/x/y"]
     assert run(rig, keys, having_read(rig, Detail.NAMES)) == [False, False, True]
+
+
+def test_each_put_of_a_run_compares_its_own_key() -> None:
+    rig = layer()
+    for key in (b"a/host", b"a/name"):
+        rig.put(key, b"text")
+    metadata = having_read(rig, Detail.TYPES, conflicts.OWN_KEY, b"")
+    rig.write(DeleteRangeRequest(b"a/name"))
+    assert run(rig, [b"a/port", b"a/name"], metadata) == [False, True]
+    # The first put turns the text into a number.
+    metadata = having_read(rig, Detail.TYPES, conflicts.OWN_KEY, b"")
+    assert run(rig, [b"a/port", b"a/host", b"a/host"], metadata) == [False, False, True]
 
 
 def test_encoding() -> None:

@@ -142,3 +142,17 @@ async def test_stale_follower_cannot_write_past_the_first_secret_policy(cluster:
     assert not behind.machine.policies.secrets
     response = await RestClient(behind)("PUT", "/v1/kv/config/shop/DB_PIN", b"hunter3")
     assert response.json["kind"] == "unmasks_secret"
+
+
+@scenario(size=1)
+async def test_updates_in_a_layer_share_log_entries(cluster: Cluster) -> None:
+    host = cluster[0]
+    await define(host, "shop", "config/shop/")
+    keys = [f"config/{name}/k{number}" for name in ("shop", "mail") for number in range(10)]
+    for key in keys:
+        await host.put(key.encode(), b"old")
+    await asyncio.sleep(0.2)
+    client, before = RestClient(host), host.machine.applied_index
+    responses = await asyncio.gather(*(client("PUT", f"/v1/kv/{key}", b"new") for key in keys))
+    assert {each.status for each in responses} == {200}
+    assert host.machine.applied_index - before <= 4
