@@ -39,7 +39,7 @@ QUICK_SECONDS: Final = 1
 
 
 @click.command(
-    epilog="Running all parts takes about 35 minutes, or 5 with --quick. "
+    epilog="Running all parts takes about 40 minutes, or 5 with --quick. "
     "Requires wrk, nginx, etcdctl, Go 1.27, Java 25 and Maven 3.10. "
     "HAProxy and Traefik are measured if they are in PATH. "
     "The REST part uses the consul in PATH, or installs it with micromamba or conda."

@@ -18,6 +18,9 @@ HEADLINES: Final = {
     "gRPC gets, beside NATS' possibly stale ones": HIGHER,
     "one writer's latency, beside ZooKeeper": LOWER,
     "memory per node after the load, beside NATS": LOWER,
+    "CPU time of a small gRPC call, worst case": LOWER,
+    "Kubernetes' load, worst case": HIGHER,
+    "CPU time of a command, worst case": LOWER,
     "memory per node with no data": LOWER,
     "memory per node with 100,000 versions": LOWER,
     "leader SIGKILL to next write": LOWER,
@@ -32,7 +35,7 @@ INTRODUCTION: Final = """\
 # Benchmark results
 
 `make bench` compares kvstore with etcd and other systems, and generates this page from the files
-in `bench/results/`. It takes about 35 minutes. To rerun one part, use `make bench PARTS=rest`;
+in `bench/results/`. It takes about 40 minutes. To rerun one part, use `make bench PARTS=rest`;
 `ARGS=--list` lists them. A run replaces all results of other releases and machines.
 """
 METHOD: Final = """\
