@@ -106,6 +106,7 @@ def test_person_signs_in_and_history_names_them(
 
     page = opened.value
     go(page, "key/other")
+    page.get_by_text("How an administrator can grant access").click()
     expect(page.get_by_text("role grant-permission ann read other")).to_be_visible()
     go(page, "users/")
     expect(page.get_by_role("heading", name="Role ann")).to_be_visible()
