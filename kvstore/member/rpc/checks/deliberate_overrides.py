@@ -1,4 +1,4 @@
-"""Tells an environment's deliberate overrides from those that may have been forgotten.
+"""Separates an environment's deliberate overrides from those that may have been forgotten.
 
 An override is deliberate if its layer is never promoted, and another environment of the same
 service gets the written value. After a write of ``config/base/host``::
