@@ -3,6 +3,7 @@
 Subcommands are imported on demand, so that ``kvstore get`` does not wait for the server's modules.
 """
 
+import errno
 import importlib
 import os
 import sys
@@ -32,6 +33,8 @@ EXIT_CODES_HELP: Final = (
     "Exit codes: 0 success, 1 error, 2 invalid usage, 3 the outcome of a write is unknown, "
     "4 no endpoint is reachable, 5 (serve) the node was removed from its cluster."
 )
+_WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+"""The failures of a write to a file that is already open, which therefore name no file."""
 
 
 class LazyGroup(pflag.FlagsGroup):
@@ -108,16 +111,28 @@ def main(arguments: list[str] | None = None) -> int:
         print_error(error)
         return _exit_code(error)
     except BrokenPipeError:
-        # The reader has exited, as in `kvstore get | head`. Redirect stdout, or the interpreter
-        # reports another error when it flushes at exit.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        # The reader has exited, as in `kvstore get | head`.
+        _end_output()
         return EXIT_ERROR
     except OSError as error:
+        if error.filename is None and error.errno in _WRITE_ERRORS:
+            _end_output()
+            print(f"error: cannot write the output: {error.strerror}", file=sys.stderr)
+            return EXIT_ERROR
         # Commands report the failures that they expect. This covers the files that they do not.
         if error.filename is None and not isinstance(error, FileNotFoundError):
             raise
         print_file_error(error)
         return EXIT_ERROR
+
+
+def _end_output() -> None:
+    """Flush or discard the output, so that the interpreter reports no second error at exit."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        with open(os.devnull, "wb") as nowhere:
+            os.dup2(nowhere.fileno(), sys.stdout.fileno())
 
 
 def _exit_code(error: KvstoreError) -> int:
