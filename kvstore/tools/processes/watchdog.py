@@ -32,7 +32,9 @@ def watchdog(stop_seconds: float) -> Iterator[Callable[[int], None]]:
     if not is_posix():
         yield lambda _: None
         return
-    command = [sys.executable, "-P", "-m", __name__, str(stop_seconds)]
+    # The self-contained build must ignore the PYTHONHOME of the image that it runs in.
+    isolation = "-IB" if sys.flags.isolated else "-P"
+    command = [sys.executable, isolation, "-m", __name__, str(stop_seconds)]
     variables = {"PYTHONPATH": str(Path(kvstore.__file__).parents[1])}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "bufsize": 0}
     # In its own session, it survives the signals that a terminal sends to the whole job.

@@ -1,5 +1,6 @@
 """A tied command does not outlive a parent that is killed."""
 
+import os
 import subprocess
 import sys
 
@@ -19,16 +20,20 @@ WAIT_SECONDS = 60
 
 
 @pytest.mark.parametrize(
-    ("seconds", "script", "output"),
+    ("options", "seconds", "script", "output"),
     [
-        ("60", "trap 'echo stopping; exit' TERM; sleep 100 & echo ready; wait", b"stopping\n"),
-        ("0.1", "trap '' TERM; sleep 100 & echo ready; wait", b""),
+        ([], "60", "trap 'echo stopping; exit' TERM; sleep 100 & echo ready; wait", b"stopping\n"),
+        (["-I"], "0.1", "trap '' TERM; sleep 100 & echo ready; wait", b""),
     ],
     ids=["stops", "ignores"],
 )
-def test_command_and_its_children_end_with_a_killed_parent(seconds, script, output):
-    command = [sys.executable, "-c", PARENT, seconds, script]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as parent:
+def test_command_and_its_children_end_with_a_killed_parent(options, seconds, script, output):
+    command = [sys.executable, *options, "-c", PARENT, seconds, script]
+    # The self-contained build runs with -I, in images that set the variables of their own Python.
+    variables = os.environ | ({"PYTHONHOME": "/nonexistent"} if options else {})
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=variables
+    ) as parent:
         assert parent.stdout is not None
         assert [parent.stdout.readline() for _ in range(2)] == [b"ready\n"] * 2
         parent.kill()
