@@ -1,6 +1,6 @@
-"""The check of the documents in which a bare ``db:`` stops hiding an earlier layer's section."""
+"""The check of the documents in which a bare ``db:`` hides a section only in 0.14.0."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, partial
 from typing import Final
 
@@ -19,6 +19,11 @@ from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _NESTED_FORMATS: Final = ("json", "yaml", "dotnet")
 
+type Reader = tuple[str, Sequence[bytes]]
+"""The name of a client or an instance, and its layers."""
+type Describe = Callable[[str, str, str], Affected]
+"""Builds an item from its subject, its bare names and its readers."""
+
 
 def documents_of_readers(cluster: Cluster) -> Iterator[Result]:
     """Find the documents that change for the clients of ``/v1/config``."""
@@ -27,20 +32,58 @@ def documents_of_readers(cluster: Cluster) -> Iterator[Result]:
     if response.missing_members:
         missing = escape_text(some_of(response.missing_members))
         yield Unchecked("", f"the readers of some members are unknown ({missing})")
-    nested = (each for each in response.readers if each.format in _NESTED_FORMATS)
-    yield from _changed(cluster, ((each.display_name, each.prefixes) for each in nested))
+    yield from _changed(cluster, _nested_clients(response), _after_upgrade)
 
 
 def documents_of_instances(cluster: Cluster) -> Iterator[Result]:
     """Find the documents that change for the programs that merge their own layers."""
     response = cluster.client.call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())
     yield from skipped_keys(response.skipped)
+    yield from _changed(cluster, _nested_instances(response), _after_upgrade)
+
+
+def documents_after_rollback(cluster: Cluster) -> Iterator[Result]:
+    """Find the documents that a rollback changes for either kind of reader."""
+    status = cluster.client.call(calls.ROLLOUT_STATUS, t.RolloutStatusRequest())
+    readers, skipped = _nested_instances(status), status.skipped
+    if cluster.has_current_member:
+        # A member that is down must not stop the rollback that may be its repair.
+        response = cluster.client.call(calls.CONFIG_READERS, t.ConfigReadersRequest())
+        readers, skipped = readers + _nested_clients(response), [*skipped, *response.skipped]
+    yield from skipped_keys(skipped)
+    yield from _changed(cluster, readers, _after_rollback)
+
+
+def _nested_clients(response: t.ConfigReadersResponse) -> list[Reader]:
+    nested = (each for each in response.readers if each.format in _NESTED_FORMATS)
+    return [(each.display_name, each.prefixes) for each in nested]
+
+
+def _nested_instances(response: t.RolloutStatusResponse) -> list[Reader]:
     # Typed settings and templates report no format, and neither do variables, which do not change.
     nested = (each for each in response.instances if each.format in ("", *_NESTED_FORMATS))
-    yield from _changed(cluster, ((each.display_name, each.prefixes) for each in nested))
+    return [(each.display_name, each.prefixes) for each in nested]
 
 
-def _changed(cluster: Cluster, readers: Iterable[tuple[str, Sequence[bytes]]]) -> Iterator[Result]:
+def _after_upgrade(subject: str, places: str, readers: str) -> Affected:
+    return Affected(
+        subject,
+        f"A name without a value will stop hiding the section of an earlier layer: {places}. "
+        f"In JSON, YAML and typed settings, that section will reach {readers}.",
+        "To keep hiding it, write null after the name, and apply the file with --force",
+    )
+
+
+def _after_rollback(subject: str, places: str, readers: str) -> Affected:
+    return Affected(
+        subject,
+        f"A name without a value would hide the section of an earlier layer: {places}. "
+        f"In JSON, YAML and typed settings, that section would no longer reach {readers}.",
+        "To keep the section, delete that line, and apply the file with --prune",
+    )
+
+
+def _changed(cluster: Cluster, readers: Iterable[Reader], describe: Describe) -> Iterator[Result]:
     names: dict[tuple[bytes, ...], list[str]] = {}
     for name, prefixes in readers:
         if len(prefixes) > 1:
@@ -57,13 +100,7 @@ def _changed(cluster: Cluster, readers: Iterable[tuple[str, Sequence[bytes]]]) -
             continue
         if bare:
             places = [f"'{escape_text(it.name)}:' in {escape_bytes(it.keys[0])}" for it in bare]
-            yield Affected(
-                subject,
-                f"A name without a value will stop hiding the section of an earlier layer: "
-                f"{some_of(places)}. In JSON, YAML and typed settings, that section will reach "
-                f"{some_of(list(dict.fromkeys(users)))}.",
-                "To keep hiding it, write null after the name, and apply the file with --force",
-            )
+            yield describe(subject, some_of(places), some_of(list(dict.fromkeys(users))))
 
 
 def _read_layer(cluster: Cluster, prefix: bytes) -> Layer:

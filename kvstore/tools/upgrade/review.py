@@ -20,6 +20,7 @@ CHECKS: Final[dict[Step, dict[str, Check]]] = {step: {} for step in Step} | {
     },
     Step.GATEWAYS: {"narrower-route": routes.narrower_routes},
     Step.ROLLBACK: {
+        "bare-section": bare_sections.documents_after_rollback,
         "narrower-route": routes.narrower_routes_after_rollback,
         "route-field": routes.unreadable_routes,
     },

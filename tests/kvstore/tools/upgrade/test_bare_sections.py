@@ -1,17 +1,20 @@
 """``upgrade status`` lists the documents in which a bare name stops hiding a section."""
 
 import pytest
+from msgspec.structs import replace
 
 from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Step
 from kvstore.tools.upgrade.review import review
-from kvstore.version import PREVIOUS_VERSION
+from kvstore.types.calls import CONFIG_READERS
+from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.rules.changes.site import open_site
 
 MEMBER = MemberHealth(
     id="1", name="n1", reachable=True, version=PREVIOUS_VERSION, leader="1", state_format=9
 )
+UPGRADED = replace(MEMBER, version=KVSTORE_VERSION)
 LAYERS = "prefix=base/&prefix=prod/"
 
 
@@ -22,8 +25,8 @@ def site():
         yield site
 
 
-def findings(site):
-    listed = review(Cluster(site.client, [MEMBER]), list(Step))
+def findings(site, member=MEMBER, steps=tuple(Step)):
+    listed = review(Cluster(site.client, [member]), steps)
     return [each for each in listed if each.kind == "bare-section" and each.result.subject]
 
 
@@ -48,3 +51,28 @@ def test_document_that_stays_the_same_is_not_listed(site, text, format_name):
     site.rest("PUT", "/v1/config?prefix=prod/&format=yaml", text)
     site.rest("GET", f"/v1/config?{LAYERS}&format={format_name}")
     assert findings(site) == []
+    assert findings(site, UPGRADED, [Step.ROLLBACK]) == []
+
+
+def test_rollback_lists_a_document_once_for_its_readers_and_instances(site):
+    site.rest("PUT", "/v1/config?prefix=prod/&format=yaml", "db:\nport:\n")
+    site.rest("GET", f"/v1/config?{LAYERS}&format=json")
+    [of_reader] = findings(site, UPGRADED, [Step.ROLLBACK])
+    assert of_reader.id == "bare-section:base/+prod/"
+    assert "'db:' in prod/" in of_reader.result.problem
+    assert "delete" in of_reader.result.advice
+    site.rest("PUT", f"/v1/instances/web?{LAYERS}&session=s&ttl=5m", {"revision": 1})
+    [of_both] = findings(site, UPGRADED, [Step.ROLLBACK])
+    assert "web" in of_both.result.problem
+
+
+def test_member_that_is_down_does_not_stop_a_rollback(site, monkeypatch):
+    call = site.client.call
+
+    def without_member(row, request):
+        response = call(row, request)
+        return replace(response, missing_members=["n2"]) if row is CONFIG_READERS else response
+
+    monkeypatch.setattr(site.client, "call", without_member)
+    assert review(Cluster(site.client, [UPGRADED]), [Step.ROLLBACK]) == []
+    assert review(Cluster(site.client, [MEMBER]), [Step.MEMBERS])
