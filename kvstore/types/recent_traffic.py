@@ -76,8 +76,8 @@ def recent_traffic(
             # Processes may have windows of different lengths.
             rates = [count / window.seconds for count in window.latencies]
             histograms.append([0.0] * window.first_bucket + rates)
-        elif process.recent is None and service in process.rates:
-            # A gateway of 0.14.0 reports only the rates of services.
+        elif (process.recent is None or process.omits_recent) and service in process.rates:
+            # A gateway of 0.14.0, or one that abridges its record, has only the service's rates.
             is_partial = True
             if not instance:
                 rate += process.rates[service][0]

@@ -10,6 +10,7 @@ from kvstore.gateway import registration
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.testing import MemoryServer
 from kvstore.types.prefixes import GATEWAYS_TEXT
+from kvstore.types.recent_traffic import RecentTraffic, TrafficReport, TrafficWindow, recent_traffic
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 KEY = f"{GATEWAYS_TEXT}a/1"
@@ -85,3 +86,37 @@ async def test_record_is_deleted_if_a_change_coincides_with_the_shutdown(
         await asyncio.wait([task], timeout=10)
         assert task.cancelled()
         assert [each async for each in db.items(GATEWAYS_TEXT)] == []
+
+
+async def test_frequent_changes_do_not_repeat_the_traffic_of_a_large_fleet(
+    kvstore_server, monkeypatch
+):
+    monkeypatch.setattr(registration, "PAUSE_SECONDS", 0)
+    monkeypatch.setattr(registration, "POLL_SECONDS", 0)
+    window = TrafficWindow(60, 600, 0, 3, (100, 400, 100))
+    recent = {"web": window} | {f"services/web/{number}": window for number in range(300)}
+    records = [
+        Gateway(revisions={"services/": revision}, rates={"web": (10.0, 0.0)}, recent=recent)
+        for revision in range(150)
+    ]
+    source = chain(records, repeat(records[-1]))
+    async with kvstore_server.aconnect() as db, db.watch_key(KEY) as changes:
+        task = asyncio.create_task(
+            WorkerRegistration(db, "a/1", lambda: next(source), lambda _: None).run()
+        )
+        written = [(await anext(changes)).item.json(Gateway) for _ in records]
+        assert [each.revisions for each in written] == [each.revisions for each in records]
+        assert written[:10] == records[:10]
+        assert sum(each.recent == recent for each in written) < 100
+
+        short = next(each for each in written if each.recent != recent)
+        reports = [TrafficReport(short.rates, recent=short.recent, omits_recent=short.omits_recent)]
+        assert recent_traffic(reports, "web") == RecentTraffic(10.0, 0.0, None, None, True)
+        assert recent_traffic(reports, "web", "0").median_ms is not None
+
+        monkeypatch.setattr(registration, "RECENT_BURST_SECONDS", 3600)
+        while written[-1] != records[-1]:
+            written.append((await anext(changes)).item.json(Gateway))
+        task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
