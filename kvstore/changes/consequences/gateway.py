@@ -33,11 +33,12 @@ from kvstore.routes.reach.conflicts import unused_messages, unused_routes
 from kvstore.routes.reach.plan import plan_lines, takes_requests
 from kvstore.routes.services.catalog import KnownServices
 from kvstore.routes.table.availability import has_instance, unavailable_error
-from kvstore.routes.table.policy import Timeouts
+from kvstore.routes.table.policy import EVERY_CONSUMER, Timeouts
 from kvstore.routes.table.routes import GatewayRoute, RouteTarget
 from kvstore.routes.table.table import RoutingTable
 from kvstore.shared.issuers.issuer import Issuer
 from kvstore.types.prefixes import (
+    CONSUMERS,
     CONSUMERS_TEXT,
     ISSUERS,
     ISSUERS_TEXT,
@@ -67,6 +68,8 @@ async def document_warnings(reader: Reader, changes: KeyChanges) -> list[t.Notic
         ),
         ("whether the auth services have instances", _unavailable_auth_services, SERVICES_TEXT),
         ("whether the routes have instances", _instance_warnings, SERVICES_TEXT),
+        # A pipeline that applies routes need not read consumers.
+        ("whether the allowed consumers exist", _missing_consumers, ""),
         ("which credentials this revokes", _consumer_warnings, CONSUMERS_TEXT),
         ("which tokens this revokes", _issuer_warnings, ISSUERS_TEXT),
     ):
@@ -238,6 +241,30 @@ def _needs_total(route: GatewayRoute | None) -> bool:
     timeouts, default = route.policy.timeouts if route else Timeouts(), Timeouts()
     is_set = (timeouts.response, timeouts.idle) != (default.response, default.idle)
     return is_set and timeouts.total is None
+
+
+async def _missing_consumers(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
+    routes: dict[bytes, list[str]] = {}
+    async for old, route in written_routes(reader, changes):
+        for name in _allowed_documents(route) - _allowed_documents(old):
+            routes.setdefault(CONSUMERS + name.encode(errors="replace"), []).append(route.name)
+    keys = routes.keys() - changes.written(CONSUMERS)
+    if not keys:
+        return
+    stored = await reader.values(min(keys), max(keys) + b"\0")
+    for key in sorted(keys - stored.keys()):
+        names = routes[key]
+        yield (
+            f"{noun_with_names('route', names)} {'allow' if names[1:] else 'allows'} consumer "
+            f"{document_name(key, CONSUMERS_TEXT)}, which does not exist; correct the name, or run "
+            "'kvstore gateway consumer add'"
+        )
+
+
+def _allowed_documents(route: GatewayRoute | None) -> set[str]:
+    """Return the consumers in a route's ``allow`` that need a document, unlike ISSUER:SUBJECT."""
+    names = route.policy.rules.consumers if route and route.policy.rules else ()
+    return {name for name in names if name != EVERY_CONSUMER and ":" not in name}
 
 
 async def _consumer_warnings(reader: Reader, changes: KeyChanges) -> AsyncIterator[str | t.Notice]:

@@ -63,9 +63,25 @@ def rename(db, old, new):
 
 def test_first_rule_of_a_service_warns_that_it_blocks_calls_by_name(warned, db):
     db.put("services/billing/1", "10.0.0.7:80")
+    db.put("gateway/consumers/bob", api_keys(1))
     db.put(ROUTE, OPEN)
     assert warned(f"put {ROUTE} {shlex.quote(PROTECTED)}") == [CLOSED]
     assert warned(f"put {ROUTE} {shlex.quote(PROTECTED + '# a comment')}") == []
+
+
+def test_route_that_starts_to_allow_a_missing_consumer_warns(warned, db):
+    db.put("gateway/consumers/ada", api_keys(1))
+    route = OPEN + "allow: {consumers: [ada, bbo, 'id:eve', '*']}"
+    assert warned(f"put {ROUTE} {shlex.quote(route)}") == [
+        "route invoices allows consumer bbo, which does not exist; correct the name, or run "
+        "'kvstore gateway consumer add'"
+    ]
+    assert warned(f"put {ROUTE} {shlex.quote(route + ' # unchanged')}") == []
+    together = [
+        t.PutRequest(ROUTE.encode(), route.replace("bbo", "bob").encode()),
+        t.PutRequest(b"gateway/consumers/bob", api_keys(2).encode()),
+    ]
+    assert warnings_for(Reader.of(db.transport), KeyChanges(together)) == []
 
 
 def test_commands_and_the_console_share_the_plan(db, run):
