@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.changes.checks.check import Change, Check
 from kvstore.changes.consequences import KeyChanges
+from kvstore.changes.consequences.reader import checked
 from kvstore.changes.host import Host
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import NoticeKind, calls
@@ -40,7 +41,8 @@ async def _effects(change: Change) -> AsyncIterator[t.Notice]:
         yield each
     if response.is_unfinished:
         raise ErrorKind.CHECK_TIMED_OUT.error()
-    async for each in _deleted_files(change, request.common_prefix):
+    files = _deleted_files(change, request.common_prefix)
+    for each in await checked(NoticeKind.DELETED_FILE, "which files this deletes", files):
         yield each
 
 

@@ -156,8 +156,11 @@ def test_error_names_only_the_first_neighbors(site):
         site.cli("del --prefix shop")
 
 
-def test_user_who_may_only_write_can_delete_a_prefix(filled):
+@pytest.mark.parametrize("formats", ["", "files"])
+def test_user_who_may_only_write_can_delete_a_prefix(filled, formats):
     client = filled.client
+    if formats:
+        filled.define("nodes", "node/", formats=formats)
     for name in ("root", "cleaner"):
         client.user_add(name, "secret")
         client.role_add(name)
