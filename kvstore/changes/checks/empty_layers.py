@@ -32,6 +32,7 @@ async def emptied_layers(host: Host, writes: KeyChanges, *, retires: bool = Fals
     if retires or any(each.range_end for each in writes.deletes):
         return await _still_required(host, writes)
     deleted = sorted(each.key for each in writes.deletes)
+    written = sorted(each.key for each in writes.puts)
     layers: set[bytes] = set()
     for each in await host.readers(common_prefix(deleted)):
         own = [layer for layer in each.prefixes if layer and _under(deleted, layer)]
@@ -39,7 +40,7 @@ async def emptied_layers(host: Host, writes: KeyChanges, *, retires: bool = Fals
             # The later layers exist only as long as the first one does.
             first = each.prefixes[0]
             own = [layer for layer in own if layer != first]
-            if own and await _is_emptied(host, writes, first, deleted):
+            if own and await _is_emptied(host, written, first, deleted):
                 continue
         layers.update(own)
     if layers:
@@ -48,7 +49,7 @@ async def emptied_layers(host: Host, writes: KeyChanges, *, retires: bool = Fals
     # The mark of an inner layer is also a key of those around it.
     for layer in sorted(layers, reverse=True):
         is_marked = any(each.startswith(layer) for each in emptied)
-        if not is_marked and await _is_emptied(host, writes, layer, deleted):
+        if not is_marked and await _is_emptied(host, written, layer, deleted):
             emptied.append(layer)
     return emptied
 
@@ -119,11 +120,11 @@ def _under(sorted_keys: Sequence[bytes], layer: bytes) -> Sequence[bytes]:
 
 
 async def _is_emptied(
-    host: Host, writes: KeyChanges, layer: bytes, deleted: Sequence[bytes]
+    host: Host, written: Sequence[bytes], layer: bytes, deleted: Sequence[bytes]
 ) -> bool:
     """Return whether some writes remove a property, and leave a layer without keys."""
     own = set(_under(deleted, layer))
-    if not own or writes.written(layer):
+    if not own or _under(written, layer):
         return False
     # One more key than those deleted nearly always decides, and values may be large.
     for count in (len(own) + 1, len(own) + MARKERS_MAX):

@@ -65,6 +65,14 @@ class Coverage:
         top = self._highs[position]
         return top is None or key < top
 
+    def overlaps(self, area: Area) -> bool:
+        """Return whether any key of an area is covered."""
+        low, high = area
+        position = bisect_right(self._lows, low)
+        if position < len(self._lows) and (high is None or self._lows[position] < high):
+            return True
+        return self.covers_key(low)
+
     def within(self, area: Area) -> list[Area]:
         """Return the covered parts of an area, in order."""
         low, high = area

@@ -31,6 +31,7 @@ from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area
+from kvstore.util.prefixes import keys_under
 from kvstore.util.time_slicing import Budget, Sliced
 lazy from kvstore.member.rpc.checks.same_type import may_be_container
 
@@ -108,6 +109,7 @@ class ChangedLayers:
         request = t.CheckRequest() if isinstance(change, t.Policy) else change
         self.puts = {put.key: put.value for put in request.puts if not put.ignore_value}
         self.hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
+        self._put_keys, self._hinted_keys = sorted(self.puts), sorted(self.hints)
         deleted = [(each.key, each.range_end) for each in request.deletes]
         written = [(key, b"") for key in self.puts]
         if self.policy is not None:
@@ -122,11 +124,15 @@ class ChangedLayers:
 
     def is_changed(self, layer: bytes) -> bool:
         """Return whether a key of a layer may be written or deleted."""
-        return bool(self._changed.within(prefix_area(layer)))
+        return self._changed.overlaps(prefix_area(layer))
 
     def is_written(self, layer: bytes) -> bool:
         """Return whether a key of a layer is written."""
-        return bool(self._written.within(prefix_area(layer)))
+        return self._written.overlaps(prefix_area(layer))
+
+    def put_keys(self, layers: Sequence[bytes]) -> list[bytes]:
+        """Return the keys that are put in some layers. A change may span thousands of others."""
+        return keys_under(self._put_keys, layers)
 
     async def after(self, layers: Layers) -> Values:
         """Return the values of some layers after the change."""
@@ -139,8 +145,7 @@ class ChangedLayers:
 
     async def version(self, layers: Layers) -> Hashable:
         """Return a value that changes with any key on which the layers' document depends."""
-        prefixes = dict.fromkeys([*layers, *(*self._schemas_of(each) for each in layers)])
-        return tuple([(await self._scan(each)).version for each in prefixes])
+        return tuple([(await self._scan(each)).version for each in self._inputs_of(layers)])
 
     async def related(self, layers: Layers) -> Layers:
         """Replace the layers that have no bearing on the change with ``OMITTED``."""
@@ -164,6 +169,9 @@ class ChangedLayers:
         bytes_max = min(SMALL_BYTES_MAX, self._access.backend.config.response_bytes_max // 2)
         return layers if len(kept) == len(layers) or size_bytes > bytes_max else (*kept, OMITTED)
 
+    def _inputs_of(self, layers: Layers) -> list[bytes]:
+        return list(dict.fromkeys([*layers, *(*self._schemas_of(each) for each in layers)]))
+
     def _schemas_of(self, layer: bytes) -> list[bytes]:
         if layer not in self._schemas:
             policies = policies_of(self._access.backend, (layer,), self.policy)
@@ -185,10 +193,11 @@ class ChangedLayers:
     ) -> Sliced[set[bytes]]:
         names = set()
         stored = ((each.key, each.value) for each in records if self._changed.covers_key(each.key))
-        for count, (key, value) in enumerate([*stored, *self.puts.items()], 1):
+        written = ((key, self.puts[key]) for key in self.put_keys([layer]))
+        for count, (key, value) in enumerate([*stored, *written], 1):
             if not count % _STEP and budget.spent():
                 yield
-            if key.startswith(layer) and (value or key != layer):
+            if value or key != layer:
                 names.add(comparable_name(subject_of(key[len(layer) :], value)))
         return names
 
@@ -231,19 +240,22 @@ class ChangedLayers:
             return known
         snapshot = Snapshot(self._access, layers, self._revision)
         await snapshot.load_keys()
-        changes = await self._access.sliced(partial(self._changes, snapshot))
+        inputs = self._inputs_of(layers)
+        changes = await self._access.sliced(partial(self._deletions, snapshot))
+        changes |= {key: self.puts[key] for key in self.put_keys(inputs)}
+        hints = {key: self.hints[key] for key in keys_under(self._hinted_keys, inputs)}
         find_violations = partial(self._find_violations, proposed=self.policy)
-        candidates = ActiveRollout("", frozenset(), changes, self.hints)
+        candidates = ActiveRollout("", frozenset(), changes, hints)
         after = await snapshot.values([candidates], find_violations)
         size_bytes = _ITEM_BYTES * sum(len(layer.items) for layer in after.layers)
         self._values.put(layers, None, (snapshot, after), snapshot.size_bytes + size_bytes)
         return snapshot, after
 
-    def _changes(self, snapshot: Snapshot, budget: Budget) -> Sliced[Changes]:
+    def _deletions(self, snapshot: Snapshot, budget: Budget) -> Sliced[Changes]:
         changes: Changes = {}
         for count, key in enumerate(snapshot.stored_keys(), 1):
             if not count % _STEP and budget.spent():
                 yield
             if self.deleted.covers_key(key):
                 changes[key] = None
-        return changes | self.puts
+        return changes

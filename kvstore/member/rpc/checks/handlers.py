@@ -90,7 +90,7 @@ class CheckHandlers:
         self._quick = (
             MemberCheck(partial(find_nested, access)),
             MemberCheck(partial(find_secret_files, backend)),
-            MemberCheck(partial(find_deleted_secrets, backend)),
+            MemberCheck(partial(find_deleted_secrets, access)),
         )
         self.gate = Gate(
             lambda: backend.applier.machine, (*self._masking, *self._building, *self._quick)

@@ -16,6 +16,7 @@ from kvstore.member.rpc.document_errors import DocumentConflictError
 from kvstore.member.rpc.document_reads.documents import Documents
 from kvstore.schemas.checker import key_text
 from kvstore.schemas.time_limit import TimeLimit
+from kvstore.util.prefixes import keys_under
 
 
 class Overridden(NamedTuple):
@@ -45,12 +46,13 @@ class OverrideCheck:
         self._documents = documents
         self._client = client
         self._written = written
+        self._sorted = sorted(written)
 
     async def find(self, layers: Sequence[t.ConfigLayer], format_name: str) -> Overrides:
         """Return the written keys' overridden values, unless the override is written too."""
         filled = [layer for layer in layers if layer.items]
         shared = tuple(layer.prefix for layer in filled[:-1])
-        if not any(key.startswith(shared) for key in self._written):
+        if not keys_under(self._sorted, shared):
             return {}
         return await self._search(layers, format_name, self._select)
 
@@ -81,7 +83,7 @@ class OverrideCheck:
 
     def _may_override(self, layers: Sequence[t.ConfigLayer]) -> bool:
         later = tuple(layer.prefix for layer in layers if layer.items)[1:]
-        return any(key.startswith(later) for key in self._written)
+        return bool(keys_under(self._sorted, later))
 
     async def _search[T](
         self,

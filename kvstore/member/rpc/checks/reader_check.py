@@ -215,7 +215,8 @@ class _ReaderCheck:
         for group in groups:
             if budget.spent():
                 yield
-            if not is_indifferent(self._access.backend, group[0], changed.puts):
+            keys = changed.put_keys(group[0].prefixes)
+            if not is_indifferent(self._access.backend, group[0], keys):
                 at_risk.append(group)
         return at_risk
 

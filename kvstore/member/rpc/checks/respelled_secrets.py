@@ -9,7 +9,7 @@ a later one.
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 
 from kvstore import types as t
@@ -21,7 +21,7 @@ from kvstore.member.rpc.checks.writes import Writes
 from kvstore.member.rpc.prefix_reads import chunks, range_of
 from kvstore.member.rpc.visibility import HIDDEN_LAYER
 from kvstore.schemas.checker import key_text
-from kvstore.util.prefixes import common_prefix
+from kvstore.util.prefixes import common_prefix, keys_under
 lazy from kvstore.changes.unmasked import masking_advice, unmasked_findings
 lazy from kvstore.documents.properties import loose_name
 
@@ -86,11 +86,13 @@ async def _respelled(
     below = {each: secret_prefixes(each) for each in {earlier for earlier, _ in spellings.pairs}}
     nearby = map(secret_prefixes, {initial.lower(), initial.upper()})
     prefixes = {prefix for each in (*nearby, *below.values()) for prefix in each}
-    overriding = [pair for pair in spellings.pairs if pair[0] != pair[1] and below[pair[0]]]
+    new = sorted(put.key for put in puts if prefixes and is_new_and_shown(put))
     keys: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    for key in (put.key for put in puts if prefixes and is_new_and_shown(put)):
-        for name in (key, *_moved(key, ((later, earlier) for earlier, later in overriding))):
-            keys[loose_name(name)].append(key)
+    for key in new:
+        keys[loose_name(key)].append(key)
+    for earlier, later in sorted(spellings.pairs):
+        for key in keys_under(new, [later]) if earlier != later and below[earlier] else ():
+            keys[loose_name(earlier + key[len(later) :])].append(key)
     names, respelled = sorted(keys), {}
     for prefix in sorted(prefixes):
         position = bisect_left(names, start := loose_name(prefix))
@@ -143,11 +145,6 @@ async def check_stored_spellings(
                     f"{key_text(key)} sets the same property as {key_text(secret)}, and would "
                     "stay unmasked"
                 ).advise(f"; {masking_advice(key)}. If its value is no secret, pass --force")
-
-
-def _moved(key: bytes, layers: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:
-    """Yield the name that a key would have in the second layer of each pair that has it."""
-    return (target + key[len(source) :] for source, target in layers if key.startswith(source))
 
 
 async def _secrets(backend: Backend, prefix: bytes) -> AsyncIterator[bytes]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sys
 from typing import Any
 from unittest import mock
 
@@ -9,13 +10,16 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind
+from kvstore.member.rpc.checks import reader_check
 from kvstore.member.rpc.checks.handlers import BUILD_SECONDS
 from kvstore.member.rpc.checks.put_check import PutCheck
 from kvstore.member.rpc.document_reads.documents import Document, Documents
 from kvstore.member.rpc.policy.handlers import SCANS_MAX
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.api.rest_readers import define, patch, ready
+from tests.kvstore.member.rpc.rollouts.support import report
 from tests.support.cluster import Cluster
+from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
 
 BURST = 2 * SCANS_MAX
@@ -168,3 +172,51 @@ async def test_retry_continues_a_check_and_force_skips_only_the_documents(cluste
     with mock.patch.object(Documents, "explain", side_effect=ErrorKind.TOO_MANY_REQUESTS.error()):
         forced = await client("PATCH", "/v1/config?prefix=s0/&force", b'{"db": {"host": "a"}}')
         assert forced.json["kind"] == "too_many_requests"
+
+
+async def steps_of(host: Host, request: t.CheckRequest) -> int:
+    """Count the function calls and generator steps of a check, as a measure of its work."""
+    steps = 0
+
+    def count(*_: object) -> None:
+        nonlocal steps
+        steps += 1
+
+    previous = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        response = await host.call("check", request)
+    finally:
+        sys.setprofile(previous)
+    assert not response.is_unfinished
+    return steps
+
+
+@scenario(1, size=1)
+async def test_change_of_many_services_costs_the_same_for_each(cluster: Cluster) -> None:
+    leader = await ready(cluster)
+    steps = []
+    for name, count in ((b"a", 1), (b"b", 6), (b"c", 24)):
+        layers = [b"config/%b%d/" % (name, number) for number in range(count)]
+        for number, layer in enumerate(layers):
+            await leader.call(
+                "policy_set", t.PolicySetRequest(t.Policy(layer + b"pin", secret=True))
+            )
+            if number % 2:
+                await define(leader, layer.split(b"/")[1].decode(), "base/", layer.decode())
+        puts = [t.PutRequest(b"%bk%d" % (it, key), b"x") for it in layers for key in range(40)]
+        steps.append(await steps_of(leader, t.CheckRequest(puts, is_planned=True)) / count)
+    assert steps[2] < 1.1 * steps[1]
+
+
+@scenario(1, size=1)
+async def test_search_for_deleted_secrets_reads_only_the_deleted_keys(cluster: Cluster) -> None:
+    leader = await ready(cluster)
+    await report(leader, t.Reporter([b"base/", b"prod/"], "a", "1"))
+    request = t.CheckRequest(deletes=[t.DeleteRangeRequest(b"prod/db/host")])
+    with mock.patch.object(reader_check._ReaderCheck, "run", return_value=[]):
+        await leader.call("check", request)
+        few = await steps_of(leader, request)
+        puts = [t.RequestOp(request_put=t.PutRequest(b"prod/%d" % it)) for it in range(1000)]
+        await leader.call("batch", t.BatchRequest(success=puts))
+        assert await steps_of(leader, request) < few + 1000
