@@ -10,10 +10,12 @@ from kvstore.changes.consequences.reader import Reader, checked
 from kvstore.changes.permissions import BATCH_MAX
 from kvstore.documents.keys import is_lock_key
 from kvstore.types import NoticeKind
+from kvstore.types.definitions import DEFINITIONS
 from kvstore.types.prefixes import CONSUMERS, ISSUERS, ROUTES, SERVICES
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 lazy from kvstore.changes.consequences.gateway import document_warnings
 lazy from kvstore.changes.consequences.gateway_objections import document_objections
+lazy from kvstore.changes.consequences.new_layers import new_layer_warnings
 lazy from kvstore.changes.consequences.services import instance_warnings
 
 _GATEWAY_DOCUMENTS: Final = (ROUTES, CONSUMERS, ISSUERS)
@@ -73,6 +75,8 @@ async def _subsystem_warnings(reader: Reader, changes: KeyChanges) -> list[t.Not
         notices += await document_warnings(reader, changes)
     if changes.touches(SERVICES):
         notices += await instance_warnings(reader, changes)
+    if changes.written(DEFINITIONS):
+        notices += await new_layer_warnings(reader, changes)
     return notices
 
 

@@ -288,3 +288,28 @@ def test_settings_of_variables_are_stored_over_rest(site):
     by_rest(site, "shop", expand=False)
     assert stored(site)["keep_case"] is True
     assert "expand" not in stored(site)
+
+
+def test_new_layer_names_the_tokens_that_cannot_read_it(site):
+    by_command(site, "shop")
+    site.db.put("shared/region", "eu")
+    site.cli("token create web --service shop")
+    site.cli("token create wide --service shop --read shared/ --read hosts/web1/")
+    site.cli("token create other --read config/")
+    site.client.user_add("root", "pw")
+    site.client.user_grant_role("root", "root")
+    site.client.auth_enable()
+    root = "--user root:pw"
+
+    def add_layers(*layers):
+        prefixes = " ".join(f"--prefix {each}" for each in ("config/base/", *OWN, *layers))
+        return site.cli(f"{root} service add shop {prefixes} --dry-run")
+
+    assert "may not read" not in add_layers()
+    fix = "role grant-permission web read --prefix shared/"
+    (warning,) = [it for it in add_layers("shared/").splitlines() if "may not read" in it]
+    assert "token web may not read shared/" in warning
+    assert warning.endswith(f"kvstore {fix}")
+    site.cli(f"{root} {fix}")
+    assert "may not read" not in add_layers("shared/")
+    assert "token web may not read hosts/{host}/" in add_layers("hosts/{host}/")

@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.types.definitions import Definition, encode_definition
 from kvstore.types.prefixes import prefix_end
-from tests.kvstore.member.rpc.ownership.support import add_teams, requests
+from tests.kvstore.member.rpc.ownership.support import add_teams, new_token, requests
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
 
@@ -79,3 +79,17 @@ async def test_definition_does_not_bypass_a_required_rollout(cluster: Cluster) -
     await host.put(KEY, first, caller=shop)
     for method, request in changes:
         await host.call(method, request, shop)
+
+
+@scenario(1, size=1)
+async def test_new_layer_names_a_teams_token_that_cannot_read_it(cluster: Cluster) -> None:
+    host = cluster[0]
+    _, shop, _ = await add_teams(host)
+    await host.put(KEY, defined(OWN), caller=shop)
+    await new_token(host, shop, "shop.web", KEY, OWN.encode())
+    await new_token(host, shop, "shop.other", OWN.encode())
+    put = t.RequestOp(request_put=t.PutRequest(KEY, defined("config/base/", OWN)))
+    response = await host.call("change", t.ChangeRequest(batch=t.BatchRequest([], [put])), shop)
+    (warning,) = response.warnings
+    assert warning.startswith("token shop.web may not read config/base/")
+    assert warning.endswith("kvstore token create NAME --service shop.a")
