@@ -58,7 +58,7 @@ def test_within_returns_the_intersection(union, area):
         assert any(holds(low, high, point) for low, high in parts) == covered
     assert all(high is None or low < high for low, high in parts)
     assert parts == sorted(parts, key=lambda part: part[0])
-    if holds(*area, area[0]):
+    if holds(area[0], area[1], area[0]):
         assert Coverage(union).overlaps(area) == bool(parts)
 
 
