@@ -190,6 +190,7 @@ class TestInstalledCluster:
         assert "cannot write to /srv/audit" in done.stdout
         assert "cannot listen on http://127.0.0.1:81" in done.stdout
 
+    @pytest.mark.release
     def test_new_ca_reaches_a_gateway_a_backup_host_and_an_agent(self, cluster: Machines) -> None:
         for block in blocks(DEPLOYMENT, "Run a gateway"):
             cluster.follow(block)
@@ -214,6 +215,7 @@ class TestInstalledCluster:
         token = cluster.run("cat prod/clients/gateway/token").strip()
         wait_http_ok(cluster, 8500, f"/v1/kv/gateway/members/?keys&token={token}", on="n3")
 
+    @pytest.mark.release
     def test_reinstalled_machines_restore_a_backup(self, cluster: Machines) -> None:
         cluster.run("kvstore put kept value; kvstore snapshot save backup.db")
         (installation,) = blocks(RECOVERY, "Reinstalling a machine")

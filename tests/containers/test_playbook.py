@@ -44,7 +44,7 @@ from tests.support.tools import needs
 
 pytestmark = [
     pytest.mark.e2e,
-    pytest.mark.long,
+    pytest.mark.release,
     pytest.mark.timeout(3600),
     needs("syft", *podman.PROGRAMS),
 ]
@@ -246,7 +246,6 @@ class TestInstallation:
         assert operator.state() == before
 
 
-@pytest.mark.release
 class TestEncryptedCluster:
     """The life of one cluster. Each test continues from the previous one."""
 
@@ -566,7 +565,6 @@ class TestEncryptedCluster:
         assert "no member's data or installation on n1, n2, n3" in output
 
 
-@pytest.mark.release
 class TestRecovery:
     """The runbooks on a cluster that the playbook has installed, and that it then manages again."""
 
@@ -601,7 +599,6 @@ class TestRecovery:
         assert operator.kvstore("get kept").split() == ["kept", "value"]
 
 
-@pytest.mark.release
 class TestOldestAnsible:
     @pytest.fixture
     def operator(self, engine: podman.Podman, archive: Path, tmp_path: Path) -> Iterator[Operator]:
@@ -649,7 +646,6 @@ def install_by_hand(engine: podman.Podman, operator: Operator, commit: str, fold
     return release
 
 
-@pytest.mark.release
 class TestUnsupportedRelease:
     def test_members_are_upgraded_only_after_all_have_stopped(
         self, engine: podman.Podman, operator: Operator, tmp_path: Path
@@ -670,7 +666,6 @@ class TestUnsupportedRelease:
         assert changes(operator.play()) == 0
 
 
-@pytest.mark.release
 class TestTakeover:
     """A cluster of the previous release. Each test continues from the previous one."""
 

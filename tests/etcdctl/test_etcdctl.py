@@ -1,6 +1,6 @@
 """Tests that Debian's unmodified etcdctl behaves the same against kvstore and etcd.
 
-CI runs three configurations; ``make etcdctl`` runs all.
+CI runs one configuration, and the release tier two more; ``make etcdctl`` runs all.
 """
 
 from contextlib import closing
@@ -12,6 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.etcdctl.comparison import Setting, compare
 from tests.etcdctl.tool import ETCDCTL, Tool
+from tests.support.length import only_release
 
 pytestmark = [
     pytest.mark.e2e,
@@ -23,7 +24,7 @@ pytestmark = [
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "setting",
-    [Setting(1, auth=True, tls=True), Setting(3, auth=True), Setting(1)],
+    [Setting(3, auth=True), *only_release([Setting(1, auth=True, tls=True), Setting(1)])],
     ids=str,
 )
 def test_every_subcommand_prints_the_same_as_with_etcd(setting: Setting, tmp_path: Path) -> None:

@@ -40,11 +40,9 @@ def passes(report: Report) -> bool:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("name", "seed"), only_search((name, seed) for name in PROFILES for seed in MORE_SEEDS)
-)
+@pytest.mark.parametrize("seed", [SEED, *only_search(MORE_SEEDS)])
+@pytest.mark.parametrize("name", PROFILES)
 def test_seed_passes_all_checkers(name: str, seed: int) -> None:
-    """The determinism test checks the first seed of each profile."""
     assert passes(run(seed, PROFILES[name]))
 
 
@@ -58,8 +56,8 @@ def test_damaged_members_replace_themselves() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", PROFILES)
-def test_first_seed_passes_all_checkers_and_produces_an_identical_trace(name: str) -> None:
+@pytest.mark.parametrize("name", ["default", *only_search(sorted(PROFILES.keys() - {"default"}))])
+def test_seed_produces_an_identical_trace(name: str) -> None:
     """Compare with another process that has a different hash seed."""
     report = run(SEED, PROFILES[name], messages=True)
     assert passes(report)

@@ -20,7 +20,7 @@ def only_search(values: Iterable[object]) -> list[ParameterSet]:
 
 
 def only_release(values: Iterable[object]) -> list[ParameterSet]:
-    """Return the slowest variants of a test, which run nightly and before a release."""
+    """Return further variants of a slow test, which run nightly and before a release."""
     return _marked(values, pytest.mark.release)
 
 

@@ -14,12 +14,12 @@ from tests.e2e.aging import clock, years
 from tests.e2e.drills.machine import ROOT
 from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
-from tests.support.length import only_long, only_search
+from tests.support.length import only_release, only_search
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.parametrize("year_count", [*only_long([3]), *only_search([9])])
+@pytest.mark.parametrize("year_count", [*only_release([3]), *only_search([9])])
 def test_years_without_renewal(year_count: int, tmp_path: Path) -> None:
     done = age(tmp_path, ROOT, year_count)
     assert done.returncode == 0, done.stderr

@@ -71,14 +71,14 @@ def take_backup(space: Namespace, directory: Path) -> None:
 
 
 @in_namespaces
-@pytest.mark.long
+@pytest.mark.release
 def test_pods_bootstrap_cluster_and_replace_member_with_lost_disk(tmp_path: Path) -> None:
     space = bootstrap_cluster(tmp_path)
     lose_a_disk(space, tmp_path)
     end(space.members)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @in_namespaces
 def test_cluster_scales_up_and_down_and_is_backed_up(tmp_path: Path) -> None:
     space = bootstrap_cluster(tmp_path)

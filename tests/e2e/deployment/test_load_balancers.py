@@ -77,7 +77,7 @@ class Balancer:
         return all(self.call("GET", "/v1/kv/%2Fquiet") == (200, b"1") for _ in range(6))
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_requests_polls_and_streams_work_while_members_fail(tmp_path: Path) -> None:
     with ExitStack() as stack:
         site = Site(tmp_path / "prod", stack, f"--tls-san={PUBLIC_NAME}")

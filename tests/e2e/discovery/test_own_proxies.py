@@ -102,7 +102,7 @@ def test_proxies_with_a_gateway(tmp_path: Path) -> None:
     go_through_incidents(tmp_path, has_gateway=True)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @needs_proxies
 @in_namespaces
 def test_proxies_without_a_gateway(tmp_path: Path) -> None:

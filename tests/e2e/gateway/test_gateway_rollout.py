@@ -16,6 +16,7 @@ from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import Record
 from tests.e2e.processes import wait_for
+from tests.support.length import only_release
 
 pytestmark = pytest.mark.e2e
 
@@ -149,7 +150,7 @@ def started(tmp_path: Path) -> Iterator[list[Foreground]]:
         each.discard()
 
 
-@pytest.mark.parametrize("count", [1, 8])
+@pytest.mark.parametrize("count", [8, *only_release([1])])
 @pytest.mark.long
 async def test_rollout_fails_no_request(
     shared_cluster: Cluster,

@@ -13,7 +13,7 @@ from tests.e2e.namespaces import NAMESPACES
 from tests.e2e.processes import environment
 from tests.e2e.versions import PREVIOUS_RELEASE, source_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
 
 
 def test_clients_keep_running_through_every_runbook(tmp_path: Path) -> None:

@@ -173,13 +173,18 @@ INCIDENTS: Final = (
              "KvstoreServiceDown", "services-down", "kvstore del --prefix services/SERVICE/"),
 )
 # fmt: on
-VARIANTS: Final = (
-    space.writer_loops_without_prefix_quota,
-    space.store_reaches_quota,
-    space.one_disk_full,
-    credentials.member_certificate_expires,
+CI_INCIDENTS: Final = (
+    space.prefix_reaches_quota,
+    backups.only_backup_is_not_saved,
+    load.disks_hang,
+    members.majority_is_down,
+    members.log_is_corrupted_while_stopped,
+    credentials.token_expires,
+    rollouts.rollout_is_rolled_back,
+    rollouts.document_is_unreadable,
+    services.last_instance_expires,
 )
-"""These run only before a release, because another row or test_prometheus.py fires their alerts."""
+"""At least one of each group. The others run nightly; CI checks their rules with promtool."""
 
 
 @pytest.fixture
@@ -195,14 +200,18 @@ def _runbook_section(heading: str) -> str:
 
 
 def _parameter(incident: Incident) -> object:
-    marks = [pytest.mark.release] if incident.script in VARIANTS else []
+    marks = [] if incident.script in CI_INCIDENTS else [pytest.mark.release]
     return pytest.param(incident, id=incident.script.__name__, marks=marks)
+
+
+@pytest.mark.parametrize("incident", INCIDENTS, ids=lambda incident: incident.script.__name__)
+def test_runbook_names_the_cure(incident: Incident) -> None:
+    assert incident.step in _runbook_section(incident.section or incident.alerts.split()[0])
 
 
 @pytest.mark.parametrize("incident", [_parameter(incident) for incident in INCIDENTS])
 def test_incident_is_reported_and_cured(incident: Incident, site: Site) -> None:
     alerts, findings = incident.alerts.split(), set(incident.findings.split())
-    assert incident.step in _runbook_section(incident.section or alerts[0])
 
     def reported() -> set[str]:
         return {each.id for each in site.doctor() if incident.names in each.title}

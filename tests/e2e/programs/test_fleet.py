@@ -19,7 +19,7 @@ from tests.e2e.processes import wait_for
 from tests.e2e.programs.fleet import WAIT_SECONDS, Gunicorn, Instance, Nginx, SlowProgram, Traffic
 from tests.support.tools import needs
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, NEEDS_NGINX, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.release, NEEDS_NGINX, pytest.mark.timeout(900)]
 
 KINDS = (Gunicorn, SlowProgram, Nginx)
 SIZE = 3

@@ -34,7 +34,7 @@ from tests.sim.fleet.gateways import CLIENTS
 from tests.sim.traffic.plan import BAD, HARMFUL, KINDS, NEW, OLD, Behavior, Plan, plan_of
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
 SECONDS_MAX = 400
 PAST_REQUESTS = 150

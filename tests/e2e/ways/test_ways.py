@@ -73,6 +73,7 @@ def test_file_has_the_bytes_of_the_url(site: Site) -> None:
             file.unlink()
 
 
+@pytest.mark.release
 def test_unmodified_spring_and_go_programs_get_lists_and_a_rollback(site: Site) -> None:
     def check(service: Service) -> None:
         (instance,) = service.instances
@@ -102,11 +103,13 @@ def test_unmodified_spring_and_go_programs_get_lists_and_a_rollback(site: Site) 
         for_each([spring, go], check)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("column", TABLE[FILE_WAYS[0]])
 def test_every_way_matches_the_table(situations: Situations, column: str) -> None:
     situations.check(column)
 
 
+@pytest.mark.release
 def test_canary_that_crashes_while_it_bakes_returns_to_the_stable_file(
     situations: Situations,
 ) -> None:
