@@ -112,7 +112,9 @@ async def test_frequent_changes_do_not_repeat_the_traffic_of_a_large_fleet(
         short = next(each for each in written if each.recent != recent)
         reports = [TrafficReport(short.rates, recent=short.recent, omits_recent=short.omits_recent)]
         assert recent_traffic(reports, "web") == RecentTraffic(10.0, 0.0, None, None, True)
-        assert recent_traffic(reports, "web", "0").median_ms is not None
+        instance = recent_traffic(reports, "web", "0")
+        assert instance is not None
+        assert instance.median_ms is not None
 
         monkeypatch.setattr(registration, "RECENT_BURST_SECONDS", 3600)
         while written[-1] != records[-1]:
