@@ -76,7 +76,7 @@ def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeRespo
         response.notices += _notices(findings, change)
         return
     rule = next((each for each in rejecting if each.level is Level.ENDS), rejecting[0])
-    own = [each for each in findings if each.kind == rule.kind and each.text]
+    own = _described([each for each in findings if each.kind == rule.kind])
     shown = own[rule.wording.shown] if rule.wording else []
     hidden = {id(each) for each in own} - {id(each) for each in shown}
     if rule.level is Level.ENDS and change.draft is None:
@@ -89,6 +89,14 @@ def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeRespo
         needs_unmask=any(each.override is Override.UNMASK for each in rejecting),
     )
     raise _error(rule, own, change, response.prefix)
+
+
+def _described(findings: Sequence[t.Notice]) -> list[t.Notice]:
+    """Return the findings with a text. A rename may have resolved those, so then name the keys."""
+    if described := [each for each in findings if each.text]:
+        return described
+    keys = some_keys([each.key for each in findings])
+    return [t.Notice.warning(findings[0].kind, f"this applies to {keys}")]
 
 
 def _applies(check: Check, rule: Rule, change: Change) -> bool:

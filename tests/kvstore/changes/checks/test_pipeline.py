@@ -40,6 +40,12 @@ def outcome(change: Change, *findings: t.Notice) -> tuple[str, list[str]]:
     return kind, list(map(str, response.notices))
 
 
+def test_findings_without_a_text_reject_a_change_by_their_keys() -> None:
+    findings = [t.Notice("warning", Kind.UNMASKS_SECRET, "", key) for key in (b"a/pin", b"b/pin")]
+    with pytest.raises(KvError, match=r"this applies to a/pin.* b/pin\. Nothing was written"):
+        pipeline.decide(change_of(), findings, t.ChangeResponse())
+
+
 def test_each_kind_has_one_row_and_each_check_one_way_to_fail() -> None:
     assert len({rule.kind for rule in RULES}) == len(RULES)
     checks = {rule.check for rule in RULES}
