@@ -1,6 +1,6 @@
 """Plans a copy or a rename of keys in one revision, with their types."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from kvstore import types as t
 from kvstore.changes.draft import Draft
@@ -15,7 +15,7 @@ from kvstore.changes.sources.moved_secrets import plan_policies, policy_notice
 from kvstore.client import prefix_end
 from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.hints import Hint
-from kvstore.documents.keys import completed_prefix
+from kvstore.documents.keys import completed_prefix, is_folder_marker
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import Listing
@@ -48,15 +48,16 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     if not sources.items:
         raise _not_found(source, copy)
     targets = await read(host, target)
+    occupied = _real_keys(targets)
     names = {key: _renamed(key, source, target) for key in sources.items}
     listed = {key: names[key] for key, it in sources.items.items() if not is_marker(key, it.value)}
     policies = await Policies.for_keys(host.send, [source, target])
     new_policies: list[t.Policy] = []
     if copy.move and copy.is_folder and not request.unmask:
-        bystanders = targets.items.keys() - names.values()
+        bystanders = occupied.difference(names.values())
         new_policies = await plan_policies(host.send, policies, source, target, bystanders)
         policies = Policies([*policies, *new_policies])
-    _check(listed, targets, policies, request)
+    _check(listed, occupied, policies, request)
 
     changes = _writes(names, sources, targets)
     removals = [
@@ -68,7 +69,8 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
     losses = policies.rename_warnings(listed.items())
     notices = [t.Notice.warning(t.NoticeKind.LOST_RULE, each) for each in losses]
     # The console overwrites only the secrets that its user selects.
-    if not request.for_console and (secrets := _overwritten_secrets(changes, policies, request)):
+    replaced = [each for each in changes if each.key in occupied]
+    if not request.for_console and (secrets := _overwritten_secrets(replaced, policies, request)):
         warning = f"this overwrites the {noun_with_names('secret', secrets)}"
         notices.append(t.Notice.warning(t.NoticeKind.PLAN, warning))
     if secret_prefixes := [each.prefix for each in new_policies]:
@@ -93,6 +95,15 @@ async def plan_copy(host: Host, request: t.ChangeRequest, copy: t.CopySource) ->
         retires=copy.is_folder,
         secret_prefixes=secret_prefixes,
     )
+
+
+def _real_keys(listing: Listing) -> set[bytes]:
+    """Return a listing's keys except the marks of empty layers, which have nothing to lose."""
+    return {
+        key
+        for key, item in listing.items.items()
+        if listing.hints.get(key) or not is_folder_marker(key, item.value)
+    }
 
 
 def _overwritten_secrets(
@@ -186,7 +197,10 @@ def _not_found(source: bytes, copy: t.CopySource) -> KvError:
 
 
 def _check(
-    names: Mapping[bytes, bytes], targets: Listing, policies: Policies, request: t.ChangeRequest
+    names: Mapping[bytes, bytes],
+    occupied: Collection[bytes],
+    policies: Policies,
+    request: t.ChangeRequest,
 ) -> None:
     assert request.copy is not None, "the source is a copy"
     if any(key.startswith(t.SYSTEM_PREFIX) for pair in names.items() for key in pair):
@@ -196,7 +210,7 @@ def _check(
     if both := [key for key in names.values() if key in names]:
         problem = f"{some_keys(both)} would be both a source and a target; use another name"
         raise conflict(ErrorKind.INVALID_TARGET, problem)
-    existing = [key for key in names.values() if key in targets.items]
+    existing = [key for key in names.values() if key in occupied]
     if existing and not request.copy.overwrite:
         problem = f"nothing was written: replacing {some_keys(existing)}"
         raise conflict(ErrorKind.TARGET_EXISTS, problem).advise(" requires --overwrite")

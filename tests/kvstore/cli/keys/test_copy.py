@@ -42,6 +42,33 @@ def test_prefix_keeps_its_types_in_one_revision_that_can_be_reverted(run, db, co
     assert stored(db) == before
 
 
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_mark_of_an_empty_layer_needs_no_overwrite(run, db, command):
+    for name in ("shop", "shop-staging"):
+        assert run("service", "add", name)[0] == 0
+    db.put("config/shop/port", "80")
+    line = (command, "--prefix", "config/shop/", "config/shop-staging/")
+    db.put("config/shop-staging/port", "")
+    assert "replacing config/shop-staging/port requires --overwrite" in run(*line)[2]
+    db.delete("config/shop-staging/port")
+    assert run(*line)[0] == 0
+    assert db.get("config/shop-staging/port").text == "80"
+
+
+def test_folder_key_with_a_value_needs_overwrite(run, db):
+    db.put("app/", "")
+    db.put("new/", "text")
+    assert "replacing new/ requires --overwrite" in run("cp", "--prefix", "app/", "new/")[2]
+
+
+def test_mark_does_not_keep_a_secret_policy_from_the_new_name(run, db):
+    set_policy(db, b"app/", secret=True)
+    db.put("new/", "")
+    assert run("mv", "--prefix", "app/", "new/")[0] == 0
+    (policy,) = Client.of(db.transport).policy_list(b"new/").policies
+    assert policy.secret
+
+
 def test_key_takes_its_own_type_to_the_target(run, db):
     run("mv", "app/port", "other/")
     run("cp", "apple", "app/debug", "--overwrite")

@@ -40,6 +40,9 @@ async function isOneKey(prefix, signal) {
 /** Check whether a target already has its source's value and type. A rename never has, because it deletes the source. */
 const isIdentical = (entry) => withLinked([entry]).every(({ before, after }) => before && after && equal(before.value, after.value) && typeIn(before.hint) === typeIn(after.hint));
 
+/** Check whether a target is a real key, and not the mark of an empty layer; see `_real_keys` in changes/sources/copy.py. */
+const isOccupied = ({ key, before }) => Boolean(before) && Boolean(before.value.length || before.hint || !printable(key).endsWith("/"));
+
 async function planned({ overwrite, unmask, isRename, signal, refresh, ...names }) {
   const isFolder = !(await isOneKey(names.prefix, signal));
   const [prefix, target] = [names.prefix, names.target].map((name) => (isFolder ? withSlash(name) : name));
@@ -51,9 +54,9 @@ async function planned({ overwrite, unmask, isRename, signal, refresh, ...names 
   const copy = { target: toBase64(target), is_folder: isFolder, move: isRename, overwrite: true };
   const request = { prefix: toBase64(prefix), copy, unmask, all_keys: !prefix.length || !target.length };
   const [plan, policies] = await Promise.all([planChange(request, signal), readPolicies(new Uint8Array(), signal)]);
-  const groupOf = (entry) => (isIdentical(entry) ? "identical" : entry.before && !overwrite ? "skipped" : "entries");
+  const groupOf = (entry) => (isIdentical(entry) ? "identical" : isOccupied(entry) && !overwrite ? "skipped" : "entries");
   const { entries = [], skipped = [], identical = [] } = Object.groupBy(plan.entries, groupOf);
-  for (const entry of entries) entry.isOptIn = Boolean(entry.before) && policies.isSecret(entry.key, entry.before.value);
+  for (const entry of entries) entry.isOptIn = isOccupied(entry) && policies.isSecret(entry.key, entry.before.value);
   const { selected = [], secrets = [] } = Object.groupBy(entries, ({ isOptIn }) => (isOptIn ? "secrets" : "selected"));
   const summary = [
     selected.length && `Preview: ${tally(selected)}.`,
