@@ -30,6 +30,8 @@ POLICY_RULES: Final = tuple(
 HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
 
 _NESTED_NAMES_MAX: Final = 5
+_ACCEPTS_ALL: Final = ("", "{}", "true")
+"""The schemas that check nothing, without whitespace."""
 _ROLLOUT_LOSSES: Final = (
     ("require_rollout", "the rollout requirement", "any writer can change them directly"),
     ("require_approval", "the approval requirement", "one user can change them alone"),
@@ -142,6 +144,9 @@ def _losses(
     before, after = accumulated_rules(prefix, matching), accumulated_rules(prefix, remaining)
     exists = bool(matching) and matching[-1].prefix == prefix
     subject = f"Keys under {_quoted(prefix)}" if prefix else "Keys without a more specific policy"
+    if before.schema and before.prefix == after.prefix and _checks_values(after.schema):
+        # A new version of a policy's own schema is no loss, unlike hiding another policy's.
+        before = replace(before, schema=after.schema)
     losses = []
     for rule, name, effect in _lost_rules(prefix, before, after):
         owner = _owner(rule, matching).prefix
@@ -159,6 +164,10 @@ def _losses(
         quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
         losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))
     return losses
+
+
+def _checks_values(schema: str) -> bool:
+    return "".join(schema.split()) not in _ACCEPTS_ALL
 
 
 def _owner(rule: str, matching: Sequence[Policy]) -> Policy:

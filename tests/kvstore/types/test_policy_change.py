@@ -22,10 +22,11 @@ ALL = t.Policy(
     secret=True,
     quota_bytes=5000,
 )
+CHECKING = '{"required": ["port"]}'
 POLICIES = st.builds(
     t.Policy,
     prefix=st.sampled_from(PREFIXES),
-    schema=st.sampled_from(["", "{}", "true"]),
+    schema=st.sampled_from(["", "{}", "true", CHECKING]),
     keep_versions=st.integers(0, 2),
     keep_seconds=st.integers(0, 2),
     require_message=st.booleans(),
@@ -80,6 +81,9 @@ def test_exactly_the_rules_that_any_key_loses_are_named(
     after = [*others, plan.policy] if plan.policy else others
     keys = [prefix + b"key" for prefix in PREFIXES]
     lost = {rule[0] for key in keys for rule in guarantees(before, key) - guarantees(after, key)}
+    had_schema = any(each.schema for each in before if each.prefix == policy.prefix)
+    if had_schema and plan.policy and plan.policy.schema == CHECKING:
+        lost.discard("schema")
     assert sorted(loss.rule for loss in plan.losses) == sorted(lost)
     ids = {"format": "gateway", "quota_bytes": "quota"} | dict.fromkeys(t.HISTORY_RULES, "history")
     if action != DELETE:
@@ -105,6 +109,16 @@ def test_new_nested_policy_names_the_policy_that_it_overrides() -> None:
         r'Keys under "app/\x1b\xff" lose the schema of the policy on "app/": another schema '
         "replaces it.",
     ]
+
+
+def test_own_schema_is_lost_only_to_one_that_checks_nothing() -> None:
+    policies = [t.Policy(prefix=b"app/", schema='{"required": ["host"]}')]
+    assert messages(SET, policies, prefix=b"app/", schema=CHECKING) == []
+    assert len(messages(SET, policies, prefix=b"app/db/", schema=CHECKING)) == 1
+    for schema in ("{ }", "true"):
+        assert messages(SET, policies, prefix=b"app/", schema=schema) == [
+            'Keys under "app/" lose the schema: another schema replaces it.'
+        ]
 
 
 def test_deletion_is_compared_with_the_enclosing_policy() -> None:
