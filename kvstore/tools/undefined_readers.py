@@ -1,13 +1,15 @@
 """Finds the observed readers of ``/v1/config`` that writes are not checked for.
 
 A definition *covers* a reader if it has the same layers in the same order on some host, and the
-reader's format. ``doctor`` and ``upgrade status`` give the ``service add`` for the others.
+reader's format. ``doctor`` and ``upgrade status`` give the ``service add`` for the others,
+unless their keys are gone, because that command would bring a retired service back.
 """
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import cache, partial
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -60,6 +62,12 @@ def find_undefined(store: Store, readers: Sequence[ConfigReader]) -> list[Undefi
         prefixes: {name: it for name, it in definitions.items() if _has_layers(it, prefixes)}
         for prefixes in sorted(by_layers)
     }
+    has_keys = cache(partial(_has_keys, store))
+    matches = {
+        prefixes: matching
+        for prefixes, matching in matches.items()
+        if matching or not _is_retired(prefixes, by_layers[prefixes], has_keys)
+    }
     templates = Counter(_on_any_host(each) for each, matching in matches.items() if not matching)
     services: dict[tuple[bytes, ...], dict[tuple[bytes, ...], list[ConfigReader]]] = {}
     for prefixes, matching in matches.items():
@@ -77,7 +85,7 @@ def find_undefined(store: Store, readers: Sequence[ConfigReader]) -> list[Undefi
         words: list[str | bytes] = ["kvstore", "service", "add", name]
         unknown = []
         if not defined:
-            optional = _served_without_keys(store, prefixes, own)
+            optional = _served_without_keys(prefixes, own, has_keys)
             words += [*("--prefix", each) for each in prefixes]
             words += [*("--optional", each) for each in optional]
             unknown = _unknown_layers(prefixes, own, services)
@@ -102,18 +110,29 @@ def _on_any_host(layers: Sequence[bytes]) -> tuple[bytes, ...]:
     return template if is_valid else tuple(layers)
 
 
+def _has_keys(store: Store, layer: bytes) -> bool:
+    request = RangeRequest(layer, prefix_end(layer), limit=1, keys_only=True)
+    return bool(run(store.transport.invoke(calls.RANGE, request)).kvs)
+
+
+def _is_retired(
+    layers: Sequence[bytes], readers: Sequence[ConfigReader], has_keys: Callable[[bytes], bool]
+) -> bool:
+    """Return whether a service's own layers have no keys: all of them, or one that it requires."""
+    # Hosts' folders would take one read for each machine of a fleet.
+    own = [it for it in layers if it != BASE_LAYER.encode() and not _HOST_FOLDER.match(it)]
+    if all(each.required and each.format for each in readers):
+        return not all(map(has_keys, own))
+    return bool(own) and not any(map(has_keys, own))
+
+
 def _served_without_keys(
-    store: Store, layers: Sequence[bytes], readers: Sequence[ConfigReader]
+    layers: Sequence[bytes], readers: Sequence[ConfigReader], has_keys: Callable[[bytes], bool]
 ) -> list[bytes]:
     """Return the empty layers, if a reader that has optional ones gets its document."""
     if all(each.required or each.failed for each in readers):
         return []
-    empty = []
-    for layer in (each for each in layers if HOST.encode() not in each):
-        request = RangeRequest(layer, prefix_end(layer), limit=1, keys_only=True)
-        if not run(store.transport.invoke(calls.RANGE, request)).kvs:
-            empty.append(layer)
-    return empty
+    return [each for each in layers if HOST.encode() not in each and not has_keys(each)]
 
 
 def _unknown_layers(

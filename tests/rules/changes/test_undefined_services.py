@@ -58,6 +58,8 @@ def test_command_covers_the_reader_which_blocks_only_for_a_day(site):
 def test_definition_covers_its_layers_in_order_and_its_formats(
     site, layers, format_name, arguments
 ):
+    site.db.put("config/shop/port", "80")
+    site.db.put("my/app/port", "80")
     site.define("shop", "config/shop/", "hosts/{host}/")
     readers = [t.ConfigReader(prefixes=layers.encode().split(), format=format_name, required=True)]
     expected = [f"kvstore service add {arguments}"] if arguments else []
@@ -75,7 +77,22 @@ def test_command_keeps_an_empty_optional_layer_and_names_what_it_cannot_know(sit
     site.rest("GET", "/v1/config?service=shop&format=env")
 
 
+@pytest.mark.parametrize("options", ["", "--optional config/base/"])
+def test_retired_service_is_not_defined_again(site, options):
+    site.db.put("config/base/region", "eu")
+    site.cli(f"service add shop {options}")
+    site.cli("put config/shop/port 80")
+    site.rest("GET", "/v1/config?service=shop&format=json")
+    site.cli("del service-definitions/shop")
+    assert "kvstore service add shop" in site.cli("doctor")
+    for layer in ("config/shop/", "config/shop-local/", "secrets/shop/"):
+        site.cli(f"del --prefix {layer}")
+    assert "service add" not in site.cli("doctor")
+    assert findings(site) == []
+
+
 def test_hosts_share_one_definition(site):
+    site.db.put("config/shop/port", "80")
     layers = [b"config/shop/", b"hosts/a/"], [b"config/shop/", b"hosts/b/"]
     readers = [t.ConfigReader(prefixes=each, format="json", required=True) for each in layers]
     (problem,) = check_definitions(site.db, readers)
