@@ -49,7 +49,9 @@ class Change:
 
     def __post_init__(self) -> None:
         host = self.host
-        self.reader = Reader(host.send, host.hidden_issuers, host.releases, host.kept_routes)
+        self.reader = Reader(
+            host.send, host.hidden_issuers, host.releases, host.kept_routes, host.readers
+        )
 
     @property
     def planned(self) -> Draft:

@@ -1,6 +1,6 @@
 """Asks a member what a change does to the documents that services read."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from kvstore.types import NoticeKind, calls
 from kvstore.util.quoting import command, escape_bytes, escape_text, some_of
 lazy from kvstore.changes.errors import is_too_large
 lazy from kvstore.client.lowlevel import is_unknown_call
+lazy from kvstore.documents.keys import is_folder_marker
 
 
 async def _effects(change: Change) -> AsyncIterator[t.Notice]:
@@ -88,8 +89,9 @@ def _retyped_notice(hint: t.KeyHint) -> t.Notice:
 async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notice]:
     """Warn as the instances' reports would, for which a direct write does not wait."""
     deletions = KeyChanges(deletes=change.writes.deletes)
-    for layer in await change.host.file_layers(prefix) if deletions.deletes else ():
-        if keys := await deletions.under(change.reader, layer):
+    for layer in await _surprising_layers(change, prefix) if deletions.deletes else ():
+        deleted = await deletions.under(change.reader, layer)
+        if keys := [it for it, (old, _) in deleted.items() if not is_folder_marker(it, old or b"")]:
             names = some_of([escape_bytes(key[len(layer) :]) for key in keys])
             yield t.Notice.warning(
                 NoticeKind.DELETED_FILE,
@@ -98,6 +100,23 @@ async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notic
                 "stay; to list those afterward, run: "
                 f"{command('kvstore', 'rollout', 'status', layer)}",
             )
+
+
+async def _surprising_layers(change: Change, prefix: bytes) -> Sequence[bytes]:
+    """Return the layers of files in which a deletion may do more or less than its author expects.
+
+    Reverting an import removes the files that were there before it, even if ``run`` is stopped now.
+    Any other deletion means to remove its file, and surprises only if a running instance keeps the
+    file. A rollout names such files itself.
+    """
+    layers = await change.host.file_layers(prefix)
+    if not layers or change.request.revert is not None:
+        return layers
+    if change.is_rollout:
+        return ()
+    instances = (each for each in await change.host.readers(prefix) if each.is_instance)
+    running = {*each.prefixes for each in instances if each.format == t.FILES_FORMAT}
+    return [each for each in layers if each in running]
 
 
 CHECK: Final = Check(_effects, question="whether this breaks a reader")

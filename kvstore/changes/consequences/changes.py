@@ -64,6 +64,10 @@ class KeyChanges(msgspec.Struct, frozen=True):
             if low < high:
                 yield low, high
 
+    def clears(self, prefix: bytes) -> bool:
+        """Return whether one deletion covers all keys under a non-empty prefix."""
+        return (prefix, prefix_end(prefix)) in self.deleted_under(prefix)
+
     def touches(self, prefix: bytes) -> bool:
         """Return whether a key under a prefix may change."""
         is_written = any(put.key.startswith(prefix) for put in self.puts)

@@ -1,7 +1,7 @@
 """Warnings about writing, renaming and deleting keys, directly or by revoking their lease."""
 
 import re
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Final
 
 from kvstore import types as t
@@ -87,7 +87,8 @@ async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
     listed = await reader.read_extension(
         t.PolicyListRequest(serializable=True), t.PolicyListResponse
     )
-    if not any(policy.schema for policy in listed.policies):
+    described = [policy.prefix for policy in listed.policies if policy.schema]
+    if not described or await _is_retirement(reader, changes, described):
         return
     request = t.PolicyValidateRequest(changes.puts, changes.deletes, whole=True)
     for each in (await reader.read(request, t.PolicyValidateResponse)).violations:
@@ -97,6 +98,25 @@ async def _missing(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:
                 f"after this change, instances that read {place} reject their values and cannot "
                 f"start, unless another layer supplies it: {escape_text(each.message)}"
             )
+
+
+async def _is_retirement(reader: Reader, changes: KeyChanges, described: Sequence[bytes]) -> bool:
+    """Return whether a change only deletes whole layers that no service or instance reads.
+
+    ``described`` are the prefixes that have a schema. Deleting a part of one is no retirement.
+    """
+    if changes.puts or reader.readers is None or not all(it.range_end for it in changes.deletes):
+        return False
+    prefix = t.CheckRequest(deletes=changes.deletes).common_prefix
+
+    def is_touched(layer: bytes) -> bool:
+        return not layer or changes.touches(layer)
+
+    if not all(map(changes.clears, filter(is_touched, described))):
+        return False
+    readers = (it for it in await reader.readers(prefix) if any(map(is_touched, it.prefixes)))
+    # A service that is known only from the layout ends with its first layer.
+    return all(each.is_layout and changes.clears(each.prefixes[0]) for each in readers)
 
 
 async def _deleted_locks(reader: Reader, changes: KeyChanges) -> AsyncIterator[str]:

@@ -1,6 +1,6 @@
 """Read access to a cluster with the caller's permissions, for the checks of one action."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvstore import types as t
@@ -33,6 +33,7 @@ class Reader:
         hidden_issuers: ``Host.hidden_issuers``, if the checks run in the engine.
         releases: Likewise, ``Host.releases``.
         kept_routes: The routes that the member has already parsed, if the checks run in one.
+        readers: ``Host.readers``, if the checks run in the engine.
     """
 
     def __init__(
@@ -41,11 +42,13 @@ class Reader:
         hidden_issuers: Callable[[], Awaitable[Mapping[bytes, bytes] | None]] | None = None,
         releases: Callable[[], Awaitable[tuple[bool, Mapping[bytes, bytes]]]] | None = None,
         kept_routes: KeptRoutes | None = None,
+        readers: Callable[[bytes], Awaitable[Sequence[t.ConfigReader]]] | None = None,
     ) -> None:
         self.send = send
         self.hidden_issuers = hidden_issuers
         self.releases = releases
         self.kept_routes = kept_routes
+        self.readers = readers
         self._responses: dict[str, Any] = {}
         self._results: dict[object, Any] = {}
 

@@ -174,3 +174,31 @@ def test_direct_deletion_explains_what_happens_to_the_file(db, run, command):
     assert "delivers b: a file leaves with its last key, even if it was there before" in warning
     assert warning.endswith("kvstore rollout status app/")
     assert run("del", "app/b")[2] == ""
+
+
+def test_only_a_revert_warns_about_files_while_no_instance_runs(db, run):
+    assert run("service", "add", "web", "--format", "files")[0] == 0
+    write(Path(), {"a": "1", "b": "2", "c": "3"})
+    apply = ("apply", ".", "--prefix", "config/web/", "--prune", "-y")
+    assert run(*apply)[0] == 0
+    for undo in (["revert", str(db.get("config/web/a").revision)], ["undo", "config/web/"]):
+        assert "delivers a, b, c: a file leaves" in run(*undo, "--dry-run")[2]
+    Path("b").rename("d")
+    assert run(*apply)[::2] == (0, "")
+    assert run("del", "config/web/c")[::2] == (0, "")
+
+
+def test_rollout_leaves_deleted_files_to_the_reports(db, run):
+    write(Path(), {"a": "1"})
+    db.put("app/a", "1")
+    db.put("app/b", "2")
+    report(db, b"app/")
+    code, _, err = run("rollout", ".", "--prefix", "app/", "--prune", "--steps=none", "--dry-run")
+    assert (code, "a file leaves" in err) == (0, False), err
+
+
+def test_mark_of_a_layer_is_no_file(db, run):
+    db.put("app/", "")
+    db.put("app/a", "1")
+    report(db, b"app/")
+    assert "delivers a: " in run("del", "--prefix", "app/", "--force", "--dry-run")[2]

@@ -4,7 +4,9 @@ import json
 
 import pytest
 
-from kvstore.client import KvError, attributed
+from kvstore import types as t
+from kvstore.client import Client, KvError, attributed
+from kvstore.types import calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -59,6 +61,29 @@ def test_rollout_of_the_first_keys_advises_an_emergency(db, run, tmp_path) -> No
     assert (code, "apply the keys with --emergency" in errors) == (1, True)
     assert run("apply", *source, "--yes", "--emergency", "-m", "first values")[0] == 0
     assert [each.message for each in db.history("shop/a")] == ["[emergency] first values"]
+
+
+def test_retiring_a_service_does_not_warn_about_its_required_keys(db, run, tmp_path) -> None:
+    def warns(prefix: str) -> bool:
+        code, _, errors = run("del", "--prefix", prefix, "--force", "--dry-run")
+        assert code == 0, errors
+        return "reject their values and cannot start" in errors
+
+    (path := tmp_path / "schema.json").write_text(json.dumps({"required": ["db"]}))
+    for name in ("shop", "shop-staging"):
+        assert run("service", "add", name)[0] == 0
+    for prefix in ("config/shop/", "other/"):
+        db.put(f"{prefix}db/host", "a")
+        db.put(f"{prefix}port", "80")
+        assert run("policy", "set", prefix, "--schema", str(path))[0] == 0
+    assert warns("config/shop/")
+    run("del", "service-definitions/shop")
+    assert not warns("config/shop/")
+    assert warns("config/shop/db/")
+    assert warns("other/db/")
+    reporter = t.Reporter([b"config/shop/"], "one", "1")
+    Client.of(db.transport).call(calls.CONFIG_REPORT, t.ConfigReportRequest(reporter, 1, ttl=300))
+    assert warns("config/shop/")
 
 
 def test_missing_required_key_is_reported(db, run, tmp_path) -> None:
