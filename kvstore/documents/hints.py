@@ -13,6 +13,8 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 HINT_LENGTH_MAX: Final = 1024
+BOOLEANS: Final = frozenset({b"true", b"false", b"true\n", b"false\n"})
+"""The values that can give a new key the type ``boolean``."""
 
 _HINT: Final = re.compile(
     r"(boolean|json|null|number|string|)"

@@ -7,6 +7,7 @@ from typing import Final
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer, ParsedLayers, type_warning
 from kvstore.util.quoting import escape_bytes, some_of
+lazy from kvstore.documents.parsing.key_file import hint_line
 lazy from kvstore.documents.schema_shape import Shape
 
 _NAMES: Final = {"boolean": "a Boolean", "number": "a number"}
@@ -25,6 +26,8 @@ def lookalike_warnings(
     shape: Shape,
     tick: Callable[[], None],
     quoted: Collection[bytes] = (),
+    *,
+    has_hint_lines: bool = False,
 ) -> list[str]:
     """Warn about the new strings that look like another type, if their document has types.
 
@@ -34,6 +37,7 @@ def lookalike_warnings(
         shape: The schemas. One that names a value's type leaves no doubt.
         tick: Called for each step of the work. It may raise to stop it.
         quoted: The relative keys whose values were written in quotes.
+        has_hint_lines: Whether the values come from a folder or an export, which the fix edits.
     """
     suspects = {}
     for key, value in after.values.items():
@@ -51,14 +55,23 @@ def lookalike_warnings(
     # The readers of a properties file expect text.
     if all(isinstance(each.value, str) or each.is_dotted for each in settings):
         return []
-    keys: dict[str, list[str]] = {}
+    keys: dict[str, list[bytes]] = {}
     for setting in settings:
         if (key := setting.keys[0]) in suspects and isinstance(setting.value, str):
             own = reduce(lambda at, name: at.child(name), setting.path, shape)
             if not own.names_type:
-                keys.setdefault(suspects[key], []).append(escape_bytes(key))
-    return [
-        f"{some_of(names)}: looks like {_NAMES[kind]}, but documents have it as a string, unless "
-        "it overrides a typed value; choose its type in the console or with 'kvstore edit --prefix'"
-        for kind, names in keys.items()
-    ]
+                keys.setdefault(suspects[key], []).append(key)
+    warnings = []
+    for kind, names in keys.items():
+        advice = "choose its type in the console or with 'kvstore edit --prefix'"
+        if has_hint_lines:
+            line = hint_line(names[0].removeprefix(after.prefix), kind)
+            advice = (
+                "to give it that type, add a line for each key to the folder's .kvstore.yaml, or "
+                f"to the exported file: {line}"
+            )
+        warnings.append(
+            f"{some_of(list(map(escape_bytes, names)))}: looks like {_NAMES[kind]}, but documents "
+            f"have it as a string, unless it overrides a typed value; {advice}"
+        )
+    return warnings

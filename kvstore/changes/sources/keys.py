@@ -18,6 +18,7 @@ from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
 from kvstore.changes.reads import read_listing
 from kvstore.changes.rollouts import PrefixActivity
+from kvstore.changes.sources.new_types import new_hints
 from kvstore.changes.tags import check_tags
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
 from kvstore.documents.planning.listing import Listing
@@ -55,9 +56,18 @@ async def plan_keys(host: Host, request: t.ChangeRequest, keys: t.KeysSource) ->
     policies = await Policies.read(host.send, prefix)
     layers = await host.file_layers(prefix) if source.split_file or source.contents else ()
     options = PlanOptions(
-        prune, _FIRST_HINTS[keys.types], keys.types != "none", stores_hints, file_layers=layers
+        prune,
+        _FIRST_HINTS[keys.types],
+        keys.types != "none",
+        stores_hints,
+        file_layers=layers,
+        has_hint_lines=not source.has_types,
     )
     result = plan_changes(source, listing, policies, options)
+    infers_types = options.has_hint_lines and options.types and stores_hints
+    if infers_types and (hints := await new_hints(host, source, result.changes, policies)):
+        source = source._replace(hints={**source.hints, **hints})
+        result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
     if optional and not keys.compare_only and (forbidden := await host.forbidden(optional)):
         options = options._replace(is_forbidden=forbidden.__contains__)

@@ -70,8 +70,13 @@ def write_document(document: Document) -> bytes:
     fields |= {name: value for name, value in optional.items() if value}
     lines = [HEADING, *yaml_lines(fields)]
     for name, hint in sorted(document.hints.items()):
-        lines.append(f"# hint {hint} {json.dumps(name.decode(errors='surrogateescape'))}\n")
+        lines.append(hint_line(name, hint) + "\n")
     return "".join(lines).encode()
+
+
+def hint_line(name: bytes, hint: str) -> str:
+    """Return the comment that gives a hint to a key, named without its prefix."""
+    return f"# hint {hint} {json.dumps(name.decode(errors='surrogateescape'))}"
 
 
 def read_document(data: bytes, source: str) -> Document:

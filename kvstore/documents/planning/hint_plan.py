@@ -49,6 +49,7 @@ class PlanOptions(NamedTuple):
         stores_hints: Whether the server stores types and order, which etcd does not.
         is_forbidden: Whether the user may not write a key. Its type and position are then skipped.
         file_layers: The prefixes whose keys a service reads as files.
+        has_hint_lines: Whether the source is a folder or an export, whose comments give the types.
     """
 
     prune: bool = False
@@ -57,6 +58,7 @@ class PlanOptions(NamedTuple):
     stores_hints: bool = True
     is_forbidden: Callable[[bytes], bool] = lambda _: False
     file_layers: tuple[bytes, ...] = ()
+    has_hint_lines: bool = False
 
 
 class KeyHints(NamedTuple):

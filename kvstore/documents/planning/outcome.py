@@ -37,6 +37,7 @@ def check_outcome(
     *,
     is_file: bool,
     quoted: Collection[bytes] = (),
+    has_hint_lines: bool = False,
 ) -> list[str]:
     """Return the warnings about what readers get after some changes.
 
@@ -48,6 +49,7 @@ def check_outcome(
         is_file: Whether the changes come from a configuration file. A folder or an export may
             hold any keys, so it is never rejected, and is checked only if it changes a stored file.
         quoted: The relative keys whose values were written in quotes.
+        has_hint_lines: Whether the source gives types in ``# hint`` lines.
 
     Raises:
         ConfigError: A file repeats a property, so that a readable format would fail.
@@ -66,7 +68,9 @@ def check_outcome(
     written = {name: after.values[name] for name in names if name in after.values}
     converted: defaultdict[str, list[str]] = defaultdict(list)
     try:
-        misread = lookalike_warnings(before, after, shape, tick, quoted)
+        misread = lookalike_warnings(
+            before, after, shape, tick, quoted, has_hint_lines=has_hint_lines
+        )
         if not (is_file or before.hints):
             return misread
         document = layer_document(after, shape, tick)

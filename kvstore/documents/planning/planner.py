@@ -133,7 +133,13 @@ def plan_changes(
     warnings += _type_warnings(written, stored, hints)
     warnings += _split_warnings(source, changes, hints)
     warnings += check_outcome(
-        source.prefix, listing, changes, policies, is_file=source.has_types, quoted=source.quoted
+        source.prefix,
+        listing,
+        changes,
+        policies,
+        is_file=source.has_types,
+        quoted=source.quoted,
+        has_hint_lines=options.has_hint_lines,
     )
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += map(_warning_notice, (*syntax_warnings(files), *warnings))

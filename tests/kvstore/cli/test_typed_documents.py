@@ -16,7 +16,7 @@ SHOP = "debug: true\ndb:\n  host: db1\n"
 
 @pytest.mark.parametrize(
     ("value", "warning"),
-    [("false", "a Boolean"), ("30", "a number"), ('"false"', ""), ("007", ""), ("off", "")],
+    [("false", ""), ("30", "a number"), ('"false"', ""), ("007", ""), ("off", "")],
 )
 def test_new_lookalike_warns_unless_it_is_quoted(run, db, tmp_path, value, warning):
     db.apply("app/", SHOP)
@@ -25,8 +25,7 @@ def test_new_lookalike_warns_unless_it_is_quoted(run, db, tmp_path, value, warni
     for command in (("apply", "-y", str(file)), ("put", "app/db/new", value)):
         code, _, errors = run(*command)
         assert code == 0
-        is_recorded = (command[0], value) == ("put", "false")
-        assert f"looks like {warning}" in errors if warning and not is_recorded else errors == ""
+        assert f"looks like {warning}" in errors if warning else errors == ""
     assert run("put", "app/db/new", value)[2] == ""
 
 

@@ -2,7 +2,9 @@
 
 import datetime
 import json
+import re
 from functools import partial
+from pathlib import Path
 from typing import Any, Literal
 from unittest import mock
 
@@ -145,14 +147,133 @@ OVERRIDE = Rule(
 )
 
 
-@rows(TYPE, OVERRIDE)
+MAIN, LOCAL, SECRETS = "config/shop/", "config/shop-local/", "secrets/shop/"
+
+
+def with_service(site: Site, options: str = "") -> None:
+    site.cli(f"service add shop {options}")
+    site.db.apply(MAIN, SHOP)
+
+
+def with_services(site: Site) -> None:
+    """Add a service with types, one with only text, and layers without a definition."""
+    with_service(site)
+    site.client.policy_set(t.Policy(b"config/shop-local/pin", secret=True))
+    site.cli("service add mail")
+    site.db.apply("config/mail/", "A=1", format="env")
+    site.db.apply("config/cart/", SHOP)
+
+
+def document(site: Site) -> Any:
+    return site.rest("GET", "/v1/config?service=shop&format=json")
+
+
+def added(name: str, key: str, expected: object) -> Done:
+    def check(site: Site, _: object) -> None:
+        layer, _, own = key.rpartition("/")
+        assert site.rest("GET", f"/v1/config?prefix={layer}/&format=json")[own] == expected
+
+    return Done(name, (key, "false", ""), {key: "false"}, check)
+
+
+def apply_file(site: Site, key: str, text: str, _: str) -> object:
+    layer, _, name = key.rpartition("/")
+    Path("folder").mkdir()
+    Path("folder", name).write_text(text + "\n")
+    return site.cli(f"apply folder --prefix {layer}/ --yes")
+
+
+NEW_BOOLEAN = Rule(
+    name="new Boolean in a later layer",
+    prepare=with_services,
+    ways={**TYPE.ways, "cli: folder": lambda site, it: apply_file(site, *it)},
+    outcomes=[
+        added("of a typed service", LOCAL + "beta", expected=False),
+        added("over null", LOCAL + "proxy", expected=False),
+        added("over a string", LOCAL + "name", "false"),
+        added("of secrets", SECRETS + "beta", "false"),
+        added("in a secret key", LOCAL + "pin", "false"),
+        added("of a service with only text", "config/mail-local/beta", "false"),
+        added("of no defined service", "config/cart-local/beta", "false"),
+    ],
+)
+
+
+@rows(TYPE, OVERRIDE, NEW_BOOLEAN)
 def test_rule(row, site):
     row.check(site)
 
 
+def test_override_of_a_string_in_a_whole_file_stays_a_string(site):
+    site.cli("service add shop")
+    site.db.put(MAIN, "port: 80\nmode: fast\n")
+    for name in "beta", "mode":
+        site.cli(f"put {LOCAL}{name} false")
+    assert json.dumps(document(site)) == '{"port": 80, "mode": "false", "beta": false}'
+
+
+@pytest.mark.parametrize("format_name", ["env", "properties", "dotnet"])
+def test_override_keeps_its_type_in_a_service_of_any_format(site, format_name):
+    with_service(site, f"--format {format_name}")
+    site.cli(f"put {LOCAL}debug false")
+    site.cli(f"del {MAIN}debug")
+    assert document(site)["debug"] is False
+
+
+def test_type_that_cannot_be_kept_only_warns_if_the_service_reads_text(site):
+    with_service(site, "--format env")
+    site.cli(f"put {LOCAL}debug false")
+    site.client.policy_set(t.Policy(LOCAL.encode(), require_rollout=True))
+    assert "cannot record its type" in site.cli(f"del {MAIN}debug")
+    assert MAIN + "debug" not in site.contents()
+
+
+def exported(site: Site, values: dict[str, object]) -> Path:
+    site.cli("service add shop")
+    site.db.apply(MAIN, values)
+    site.cli(f"export {MAIN} shop")
+    return Path("shop")
+
+
+def test_renamed_file_keeps_its_type(site):
+    values = {"a": 80, "b": True, "c": "false", "d": [1], "e": "7", "f": 80}
+    folder = exported(site, values)
+    for name in values:
+        (folder / name).rename(folder / f"{name}2")
+    assert "warning" not in site.cli("apply shop --prune --yes")
+    assert json.dumps(document(site)) == json.dumps({f"{k}2": v for k, v in values.items()})
+    site.cli("diff shop")
+
+
+@pytest.mark.parametrize(
+    ("removed", "names"), [("", "x"), ("ab", "x"), ("a", "xy")], ids=["new", "two types", "copied"]
+)
+def test_number_in_doubt_gets_its_type_from_the_advised_line(site, removed, names):
+    folder = exported(site, {"a": 80, "b": "80", "c": True})
+    for name in removed:
+        (folder / name).unlink()
+    for name in names:
+        (folder / name).write_text("80\n")
+    advice = re.search(r"(\.kvstore\.yaml).*(# hint .*)", site.cli("apply shop --prune --yes"))
+    assert advice is not None
+    assert document(site)["x"] == "80"
+    with (folder / advice[1]).open("a") as settings:
+        print(advice[2], file=settings)
+    site.cli("apply shop --prune --yes")
+    assert document(site)["x"] == 80
+
+
+def test_export_restores_a_string_without_a_type_to_an_empty_prefix(site):
+    site.db.apply("shop/", SHOP)
+    site.db.put("shop/text", "false", force=True)
+    site.cli("export shop/ shop")
+    site.cli("apply shop --prefix copy/ --yes")
+    reads_as("copy/text", "false", site, None)
+
+
 def roll_out_over_rest(site: Site, key: str, text: str) -> Any:
     body = {"changes": [{"key": key, "value": text}], "steps": ["none"]}
-    site.rest("POST", "/v1/rollouts/shop/", body)
+    site.rest("POST", f"/v1/rollouts/{key.rpartition('/')[0]}/", body)
     site.server.advance(5)
 
 
@@ -167,6 +288,13 @@ def test_rollout_of_a_key_follows_the_same_rules(site, roll_out):
         roll_out(site, "shop/debug", "off")
     roll_out(site, "shop/maintenance", "false")
     reads_as("shop/maintenance", False, site, None)
+
+
+@pytest.mark.parametrize("roll_out", [roll_out_over_rest, roll_out_with_put])
+def test_rollout_adds_a_boolean_to_a_later_layer(site, roll_out):
+    with_service(site)
+    roll_out(site, LOCAL + "beta", "false")
+    assert document(site)["beta"] is False
 
 
 def test_patch_changes_a_type(site):

@@ -9,19 +9,21 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.changes.checks.table import REJECTING_KINDS
+from kvstore.documents.hints import BOOLEANS
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 from kvstore.member.rpc.checks.deleted_secrets import find_deleted_secrets
 from kvstore.member.rpc.checks.gate import Gate
 from kvstore.member.rpc.checks.layer_writes import LayerWrites
 from kvstore.member.rpc.checks.nested_keys import find_nested
+from kvstore.member.rpc.checks.new_booleans import boolean_hints
 from kvstore.member.rpc.checks.overridden_secrets import find_overridden_secrets
 from kvstore.member.rpc.checks.put_check import PutCheck
 from kvstore.member.rpc.checks.reader_check import ReaderChecks
 from kvstore.member.rpc.checks.respelled_secrets import find_respelled
 from kvstore.member.rpc.checks.secret_files import find_secret_files
 from kvstore.member.rpc.checks.secret_holders import find_holders
-from kvstore.member.rpc.checks.type_check import BOOLEANS, TypeCheck
+from kvstore.member.rpc.checks.type_check import TypeCheck
 from kvstore.member.rpc.checks.writes import MemberCheck, Writes
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.document_reads.documents import Documents
@@ -67,6 +69,7 @@ class CheckHandlers:
         self._access = access
         self._backend = backend = access.backend
         self._checker = checker
+        self._documents = documents
         self._tasks = tasks
         self._in_progress = RequestPool(CHECKS_MAX, "checks")
         self._checked_readers = readers
@@ -176,7 +179,7 @@ class CheckHandlers:
     ) -> t.CheckResponse:
         written = [put.key for put in request.puts]
         readers = await self.readers_under(request.common_prefix, written)
-        hints = [] if request.is_planned else await self._boolean_hints(request, readers, identity)
+        hints = await self._boolean_hints(request, readers, caller, identity)
         hinted = replace(request, hints=[*request.hints, *hints])
         writes = self._writes(hinted, readers, caller, identity)
         response = await self._findings(writes)
@@ -272,20 +275,18 @@ class CheckHandlers:
         return [put for put in request.puts if not changes_nothing(put)]
 
     async def _boolean_hints(
-        self, request: t.CheckRequest, readers: Sequence[t.ConfigReader], identity: Identity
+        self,
+        request: t.CheckRequest,
+        readers: Sequence[t.ConfigReader],
+        caller: CallContext,
+        identity: Identity,
     ) -> list[t.KeyHint]:
-        """Return the hints for new Booleans. An override keeps the type of the value below it."""
-        hinted, hints = {each.key for each in request.hints}, []
-        puts = self._changing(request, identity)
-        untyped = [put.key for put in puts if put.value in BOOLEANS and put.key not in hinted]
-        for position, key in enumerate(untyped):
-            if position:
-                await asyncio.sleep(0)
-            if (hint := self.types.boolean_hint(key)) and not self._puts.inherits_type(
-                key, readers
-            ):
-                hints.append(t.KeyHint(key, hint))
-        return hints
+        """Return the hints for new Booleans. A plan has decided its types."""
+        if request.is_planned or not any(put.value in BOOLEANS for put in request.puts):
+            return []
+        writes = self._writes(request, readers, caller, identity)
+        keys = [it.key for it in writes.puts if it.value in BOOLEANS and it.key not in writes.hints]
+        return await boolean_hints(self._backend.machine.store, self._documents, writes, keys)
 
 
 async def _run_until(

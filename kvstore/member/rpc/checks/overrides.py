@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from kvstore import types as t
@@ -72,6 +73,12 @@ class OverrideCheck:
             return {}
         return await self._search(layers, "json", partial(self._select_mistyped, layers))
 
+    async def find_inheriting(self, layers: Sequence[t.ConfigLayer]) -> set[bytes]:
+        """Return the written keys that override a value other than null."""
+        if not self._may_override(layers):
+            return set()
+        return await self._search(layers, "json", self._select_inheriting)
+
     async def find_untyped(
         self, before: Sequence[t.ConfigLayer], after: Sequence[t.ConfigLayer]
     ) -> dict[bytes, str]:
@@ -137,6 +144,15 @@ class OverrideCheck:
             if setting.value == untyped[key] and (kind := INHERITED_KINDS.get(type(earlier.value))):
                 mistyped[key] = Misfit(earlier.keys[0], kind)
         return mistyped
+
+    def _select_inheriting(self, settings: Sequence[Setting], limit: TimeLimit) -> set[bytes]:
+        keys: set[bytes] = set()
+        for setting in settings:
+            limit.tick()
+            for later, earlier in pairwise((setting, *setting.overrides)):
+                if earlier.value is not None:
+                    keys.update(key for key in later.keys if key in self._written)
+        return keys
 
     def _select_untyped(
         self,

@@ -15,11 +15,11 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.lookalikes import apparent_type, lookalike_warnings
 from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.checks.new_booleans import inherits_type
 from kvstore.member.rpc.checks.stored_files import Records, StoredFiles
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.store.mvcc.value_types import current_type
 from kvstore.util.prefixes import common_folder
 lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
 lazy from kvstore.documents.readability import breakages
@@ -75,7 +75,7 @@ class PutCheck:
         for put in puts[:CHECKED_PUTS_MAX]:
             if put.key.startswith(t.SYSTEM_PREFIX) or self._is_harmless(files, put, hints):
                 continue
-            is_typed = not apparent_type(put.value) or self.inherits_type(put.key, readers)
+            is_typed = not apparent_type(put.value) or inherits_type(store, put.key, readers)
             if put.ignore_value:
                 comparison = self._of_folder(files, put)
             else:
@@ -101,19 +101,6 @@ class PutCheck:
         if warnings and len(puts) > CHECKED_PUTS_MAX:
             warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
-
-    def inherits_type(self, key: bytes, readers: Sequence[t.ConfigReader]) -> bool:
-        """Check whether a key has a type, or overrides a typed key for some reader."""
-        overridden = {
-            earlier + key.removeprefix(layer)
-            for layers in {tuple(each.prefixes) for each in readers}
-            for position, layer in enumerate(layers)
-            if key.startswith(layer)
-            for earlier in layers[:position]
-        }
-        store = self._applier.machine.store
-        kinds = (current_type(store, each) for each in {key, *overridden})
-        return any(kind not in ("", "null") for kind in kinds)
 
     def _is_harmless(
         self, files: StoredFiles, put: t.PutRequest, hints: Mapping[bytes, str]

@@ -19,7 +19,7 @@ from kvstore import types as t
 from kvstore.documents.dotnet import DOTNET
 from kvstore.documents.layers import KIND_DESCRIPTIONS
 from kvstore.member.rpc.checks.changed_layers import OMITTED, Layers
-from kvstore.member.rpc.checks.retyping import keep_types
+from kvstore.member.rpc.checks.retyping import keep_optional_types, keep_types
 from kvstore.member.rpc.checks.turns import Turns
 from kvstore.member.rpc.checks.writes import Writes, findings_of
 from kvstore.member.rpc.document_reads.documents import Documents
@@ -113,6 +113,7 @@ class _ReaderCheck:
         warnings: list[str] = []
         mistyped: dict[bytes, Misfit] = {}
         retyped: dict[bytes, str] = {}
+        optional_hints: dict[bytes, str] = {}
         # By each shared document that is known to break a reader: those that were not built.
         skipped: dict[_Selection, int] = {}
         lost: list[tuple[_Group, Sequence[LostValue]]] = []
@@ -129,6 +130,8 @@ class _ReaderCheck:
                 verdict, source = await self._verdict(whole), whole
             mistyped |= verdict.mistyped
             retyped |= verdict.retyped
+            if any(each.service for each in group):
+                optional_hints |= verdict.optional_hints
             if group[0].is_layout:
                 continue
             cause = await self._cause(verdict, source) if verdict.problem else ""
@@ -153,9 +156,11 @@ class _ReaderCheck:
         misfits = [self._describe_misfit(*each) for each in list(mistyped.items())[:NAMES_MAX]]
         if (more := len(warnings) - WARNINGS_MAX) > 0:
             warnings[WARNINGS_MAX:] = [f"this affects {counted(more, 'more document')}"]
+        optional_hints = {key: it for key, it in optional_hints.items() if key not in retyped}
         return [
             *findings_of(misfits, t.NoticeKind.WRONG_TYPE),
             *await keep_types(self._access, self._writes, retyped),
+            *await keep_optional_types(self._access, self._writes, optional_hints),
             *findings_of(broken, t.NoticeKind.BROKEN_READER),
             *findings_of(warnings),
         ]

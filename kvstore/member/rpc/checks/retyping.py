@@ -6,6 +6,8 @@ programs take for true. The engine records the type in the same revision, if the
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import KIND_DESCRIPTIONS
@@ -46,3 +48,11 @@ async def keep_types(
             "override, or set it with a file or a patch"
         )
     return findings_of(problems[:NAMES_MAX], t.NoticeKind.WRONG_TYPE)
+
+
+async def keep_optional_types(
+    access: SystemAccess, writes: Writes, hints: Mapping[bytes, str]
+) -> list[t.Notice]:
+    """Like ``keep_types``, but only warn, because the service's own formats have no types."""
+    findings = await keep_types(access, writes, hints)
+    return [replace(each, kind=t.NoticeKind.READER) for each in findings]

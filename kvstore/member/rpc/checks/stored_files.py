@@ -25,6 +25,8 @@ from kvstore.store.mvcc.store import Store
 PARTS_MAX: Final = 32
 """A key with more names and words has no related keys."""
 _CHILDREN_MAX: Final = 32
+_SAMPLED_KEYS_MAX: Final = 64
+"""How many of a file's keys are read to learn whether it has types."""
 _SPELLINGS_MAX: Final = 8
 _NEIGHBORS_MAX: Final = 8
 _SEPARATORS: Final = (b"/", b".", b"-", b"_")
@@ -63,6 +65,16 @@ class StoredFiles:
         """Check whether the keys from files in a folder could all belong to one file."""
         children = self._children_of(folder)
         return bool(children) and _are_consecutive(children)
+
+    def has_types(self, prefix: bytes) -> bool:
+        """Check whether a file or a layer has a number, a Boolean, null or a list."""
+        for each in self.under(prefix, _SAMPLED_KEYS_MAX).values():
+            hint = Hint.decode(self._store.hints.of(each))
+            # The readers of a flat file, such as a properties file, expect text.
+            is_typed = hint.kind not in ("", "string") and not hint.dotted
+            if is_typed or is_whole_file(each.key, each.value):
+                return True
+        return False
 
     def under(self, prefix: bytes, count: int = t.BATCH_CHANGES_MAX) -> Records:
         """Return the first keys under a prefix; by default, as many as a document can have."""

@@ -9,13 +9,13 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from kvstore import types as t
-from kvstore.documents.hints import Hint
+from kvstore.documents.hints import BOOLEANS, Hint
 from kvstore.documents.layers import is_unquoted, type_warning
 from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.checks.stored_files import StoredFiles
+from kvstore.member.rpc.checks.new_booleans import hint_in_file
 from kvstore.member.rpc.checks.writes import GateReads, Writes, findings_of
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.prefix_reads import range_of
@@ -28,9 +28,6 @@ lazy from kvstore.member.rpc.checks.dependencies import area_of
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
-BOOLEANS: Final = frozenset({b"true", b"false", b"true\n", b"false\n"})
-_SAMPLED_KEYS_MAX: Final = 64
-"""How many of a file's keys are read to learn whether it has types."""
 
 
 class Misfits(NamedTuple):
@@ -76,7 +73,7 @@ class TypeCheck:
             return False
         if store.get(key) is None and (area := area_of(key)):
             reads.append((Detail.HINTS, *range_of(area)))
-        return bool(self.boolean_hint(key))
+        return bool(hint_in_file(store, key))
 
     def applies_to_deletion(self, keys: Collection[bytes], reads: GateReads) -> bool:
         """Accept the keys whose puts it checks."""
@@ -95,23 +92,6 @@ class TypeCheck:
         return findings_of(misfits.mistyped, t.NoticeKind.WRONG_TYPE) + findings_of(
             misfits.warnings
         )
-
-    def boolean_hint(self, key: bytes) -> str:
-        """Return the hint for a Boolean in a key that is null, or is new in a typed file."""
-        store = self._applier.machine.store
-        if store.get(key) is not None:
-            hint = Hint.decode(current_hint(store, key))
-            return hint._replace(kind="boolean").encode() if hint.kind == "null" else ""
-        files = StoredFiles(store, lambda _: True)
-        if not (prefix := files.prefix_of(key)):
-            return ""
-        for each in files.under(prefix, _SAMPLED_KEYS_MAX).values():
-            hint = Hint.decode(store.hints.of(each))
-            # The readers of a flat file, such as a properties file, expect text.
-            is_typed = hint.kind not in ("", "string") and not hint.dotted
-            if is_typed or is_whole_file(each.key, each.value):
-                return Hint("boolean").encode()
-        return ""
 
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""

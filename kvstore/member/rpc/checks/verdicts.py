@@ -47,6 +47,7 @@ class Verdict(NamedTuple):
         lost: The written values that have no effect.
         mistyped: The written keys that no longer fit the type that they inherit.
         retyped: The hints that keep the overrides' types.
+        optional_hints: The same, in a format without types. They serve only other readers.
         repeated: The keys of each name with two spellings. Only ``of_spellings`` finds them.
     """
 
@@ -57,6 +58,7 @@ class Verdict(NamedTuple):
     lost: Sequence[LostValue] = ()
     mistyped: Mapping[bytes, Misfit] = frozendict()
     retyped: Mapping[bytes, str] = frozendict()
+    optional_hints: Mapping[bytes, str] = frozendict()
     repeated: Sequence[tuple[bytes, ...]] = ()
 
 
@@ -95,6 +97,8 @@ class Verdicts:
             mistyped = await self._mistyped(before, after)
             retyped = await self._retyped(before, after, emptied)
             verdict = verdict._replace(mistyped=mistyped, retyped=retyped)
+        elif _is_document(format_name):
+            verdict = verdict._replace(optional_hints=await self._retyped(before, after, emptied))
         if format_name == LAYOUT:
             return verdict
         if problem := await self._problem(after, format_name, self._changed.policy):
