@@ -9,7 +9,10 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.client.settings.config_feed import ConfigView
+from kvstore.documents import readability
 from kvstore.errors import ErrorKind
+from kvstore.member.rpc.readers.definitions import DefinitionIndex
+from kvstore.schemas import workers
 from kvstore.tools.doctor import document_checks
 from kvstore.tools.doctor.document_checks import check_documents
 from kvstore.tools.processes.child_process import ChildProcess
@@ -252,6 +255,32 @@ def test_doctor_checks_a_bounded_number_of_keys(db, monkeypatch, limit):
     assert list(check_documents(Client.of(db.transport), [])) == []
 
 
+def test_doctor_lists_each_reader_once_and_builds_each_file_once(db, monkeypatch, run):
+    names = [f"s{number}" for number in range(document_checks.FOLDERS_PER_REQUEST)]
+    for name in names:
+        db.apply(f"config/{name}/", {"port": 80, "db": {"host": "a"}})
+        assert run("service", "add", name)[0] == 0
+    listed, built = [], []
+    under, assemble = DefinitionIndex.under, readability.assemble
+
+    async def counted_under(*arguments):
+        definitions = await under(*arguments)
+        listed.extend(definitions)
+        return definitions
+
+    def counted_assemble(layers, *arguments):
+        built.extend(each.prefix.decode() for each in layers)
+        return assemble(layers, *arguments)
+
+    monkeypatch.setattr(DefinitionIndex, "under", counted_under)
+    monkeypatch.setattr(readability, "assemble", counted_assemble)
+    # A step that exceeds this limit starts again.
+    monkeypatch.setattr(workers, "QUICK_SECONDS", 60)
+    assert list(check_documents(Client.of(db.transport), [])) == []
+    assert listed == names
+    assert built == [f"config/{name}/" for name in names]
+
+
 def test_later_layer_overrides_a_variable_in_any_spelling():
     view = ConfigView(1, ({b"max-size": b"1", b"db/url": b"a"}, {b"max_size": b"2"}))
     assert flat_keys(view) == {b"db/url": b"a", b"max_size": b"2"}
@@ -262,7 +291,7 @@ def test_doctor_skips_the_folders_that_its_user_may_not_read(db, monkeypatch):
     call = Client.call
 
     def restricted(client, row, request):
-        if any(not put.key.startswith(b"config/shop/") for put in request.puts):
+        if any(not folder.startswith(b"config/shop/") for folder in request.folders):
             raise ErrorKind.PERMISSION_DENIED.error()
         return call(client, row, request)
 

@@ -76,7 +76,7 @@ class CheckHandlers:
         self.readers_under = readers.under
         self.definitions_under = readers.definitions
         self.types = types = TypeCheck(backend, checker, tasks)
-        self._puts = PutCheck(backend, checker)
+        self._puts = PutCheck(backend, checker, readers)
         self._readers = ReaderChecks(access, documents, readers)
         in_layers = LayerWrites(backend, readers)
         self._masking = (
@@ -178,7 +178,9 @@ class CheckHandlers:
         self, request: t.CheckRequest, caller: CallContext, identity: Identity
     ) -> t.CheckResponse:
         written = [put.key for put in request.puts]
-        readers = await self.readers_under(request.common_prefix, written)
+        # Neighboring folders have a short common prefix, under which nearly every service reads.
+        only_folders = request.folders and not (request.puts or request.deletes)
+        readers = [] if only_folders else await self.readers_under(request.common_prefix, written)
         hints = await self._boolean_hints(request, readers, caller, identity)
         hinted = replace(request, hints=[*request.hints, *hints])
         writes = self._writes(hinted, readers, caller, identity)

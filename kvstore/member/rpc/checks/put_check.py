@@ -18,11 +18,12 @@ from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.new_booleans import inherits_type
 from kvstore.member.rpc.checks.stored_files import Records, StoredFiles
 from kvstore.member.rpc.checks.writes import Writes, findings_of
+from kvstore.member.rpc.readers.checked import CheckedReaders
 from kvstore.schemas.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.schemas.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.util.prefixes import common_folder
 lazy from kvstore.documents.output import COMMON_FORMATS, FORMATS
-lazy from kvstore.documents.readability import breakages
+lazy from kvstore.documents.readability import breakages, layer_document
 lazy from kvstore.member.rpc.checks.same_type import keeps_type
 lazy from kvstore.schemas.document import document_shape
 
@@ -52,9 +53,10 @@ class _Comparison(NamedTuple):
 class PutCheck:
     """Compares puts with the keys on this member. It does not authorize the puts."""
 
-    def __init__(self, backend: Backend, checker: Checker) -> None:
+    def __init__(self, backend: Backend, checker: Checker, readers: CheckedReaders) -> None:
         self._applier = backend.applier
         self._checker = checker
+        self._readers = readers
 
     async def run(self, writes: Writes) -> list[t.Notice]:
         """Check the first ``CHECKED_PUTS_MAX`` plain puts and folders.
@@ -89,9 +91,7 @@ class PutCheck:
             policies = dict.fromkeys(
                 each for key in comparison.after for each in store.policies.with_enclosing(key, b"")
             )
-            read = {
-                each.format for each in readers if put.ignore_value and put.key in each.prefixes
-            }
+            read = await self._formats_of(put.key) if put.ignore_value else set()
             check = partial(self._check, comparison, list(policies), read, is_typed=is_typed)
             try:
                 warnings += await self._checker.run(client, check, PREFIX_SECONDS)
@@ -101,6 +101,10 @@ class PutCheck:
         if warnings and len(puts) > CHECKED_PUTS_MAX:
             warnings.append(f"only the first {CHECKED_PUTS_MAX} of {len(puts)} puts were checked")
         return warnings
+
+    async def _formats_of(self, layer: bytes) -> set[str]:
+        """Return the formats in which services and instances read a layer."""
+        return {each.format for each in await self._readers.under(layer) if layer in each.prefixes}
 
     def _is_harmless(
         self, files: StoredFiles, put: t.PutRequest, hints: Mapping[bytes, str]
@@ -176,12 +180,13 @@ class PutCheck:
 
         validator_of = partial(self._checker.validator, limit=limit)
         shape = document_shape(prefix, policies, validator_of, limit)
-        document, broken = layer(after), []
+        document, broken, built = layer(after), [], None
         if is_complete:
-            broken = breakages(layer({}), document, shape, limit.tick, _REQUIRED_FORMATS)
+            built = layer_document(document, shape, limit.tick)
+            broken = breakages(layer({}), document, shape, limit.tick, _REQUIRED_FORMATS, built)
         if not broken and before != after:
             formats = [name for name in FORMATS if name in COMMON_FORMATS or name in read_formats]
-            broken = breakages(layer(before), document, shape, limit.tick, formats)
+            broken = breakages(layer(before), document, shape, limit.tick, formats, built)
         if not broken:
             return (
                 [] if is_typed else lookalike_warnings(layer(before), document, shape, limit.tick)
