@@ -42,6 +42,7 @@ class Session(abc.ABC):
         check: The health check, if this session runs one.
         say: Receives a line of progress.
         warn: Receives the warning that canaries were not judged by traffic, or cannot read files.
+        is_forewarned: Whether the user already knows that no canary will be judged by traffic.
     """
 
     def __init__(
@@ -51,9 +52,12 @@ class Session(abc.ABC):
         check: Check | None,
         say: Callable[[str], None],
         warn: Callable[[str], None],
+        *,
+        is_forewarned: bool = False,
     ) -> None:
         self._api, self._rollout, self._check = api, rollout, check
         self._say, self._warn = say, warn
+        self._is_forewarned = is_forewarned
         self._token = secrets.token_hex(8)
         self._renew_at = self._explain_at = -math.inf
         self._unjudged = self._awaited_check = ""
@@ -109,7 +113,8 @@ class Session(abc.ABC):
     def _note_unjudged(self, warning: str) -> None:
         if warning and not self._unjudged:
             self._unjudged = warning
-            self._warn(warning)
+            if not self._is_forewarned:
+                self._warn(warning)
 
     def _note_unreadable(self, status: t.RolloutStatusResponse) -> None:
         """Warn about the files that the programs of canaries cannot read, once for each problem."""

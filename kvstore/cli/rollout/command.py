@@ -47,6 +47,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rollouts import messages
 from kvstore.rollouts.api import RolloutApi, after_takeover
 from kvstore.rollouts.driver import Driver
+from kvstore.rollouts.machine.forecast import judges_none
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.gitops.source_plan import default_message, plan_source
@@ -199,7 +200,9 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
         return 0
     stored = store(dry_run=False).rollout
     assert stored is not None, "response has no rollout"
-    return _detached(api, stored) if options["detach"] else _drive(api, stored, options["check"])
+    if options["detach"]:
+        return _detached(api, stored)
+    return _drive(api, stored, options["check"], is_forewarned=judges_none(record, listing))
 
 
 @rollout.command(forms=("simple", "json"))
@@ -413,14 +416,15 @@ def _follow_hint(stored: t.Rollout) -> str:
     return f"to wait for its result, run: kvstore rollout resume {prefix}"
 
 
-def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
+def _drive(api: RolloutApi, stored: t.Rollout, check: str, *, is_forewarned: bool = False) -> int:
     """Drive or follow a rollout to its end. If that is interrupted, leave it to be resumed.
 
     Raises:
         click.ClickException: The rollout was rolled back or aborted.
     """
     kind = Follower if stored.by_leader else Driver
-    driver = kind(api, stored, ShellCheck(check) if check else None, _say, _warn)
+    shell_check = ShellCheck(check) if check else None
+    driver = kind(api, stored, shell_check, _say, _warn, is_forewarned=is_forewarned)
     with terminable():
         try:
             ended = run(driver.drive())

@@ -140,7 +140,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     instance_tasks = Tasks(tasks.deliveries)
     waits = Waits(node.view, node.peers)
     node.coordination.leases.may_spare = partial(is_instance_lease, node.view)
-    control = RolloutControl(access, kv, policies, reports, statuses.states, waits)
+    control = RolloutControl(access, kv, policies, reports, definitions, statuses.states, waits)
     reads = DocumentReadHandlers(
         access, node.hub, watch, instance_tasks, checks.view_violations, control.end_conflicted
     )

@@ -17,6 +17,11 @@ def unjudged(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[Findin
     return [Finding(doubt, [each.display_name]) for each, doubt in doubts if doubt is not None]
 
 
+def judges_none(rollout: t.Rollout, status: t.RolloutStatusResponse) -> bool:
+    """Return whether ``unjudged`` names every future canary."""
+    return 0 < len(unjudged(rollout, status)) == len(_canaries(rollout, status))
+
+
 def unmet_requirement(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[Finding]:
     """Return why ``--require-traffic`` cannot be met. An idle service may still get requests."""
     findings = unjudged(rollout, status) if rollout.require_traffic else []

@@ -97,7 +97,11 @@ def test_start_warns_about_canaries_that_will_not_be_judged(db, run, instance, s
         code, _, errors = run("rollout", "--require-traffic", source(2), *options)
         assert (code, "--require-traffic cannot be met: a (no registration" in errors) == (1, True)
     assert finish(RolloutApi(db.transport).status(b"")).rollouts == []
-    assert run("rollout", "--bake=0", source(2))[2].startswith(warning)
+    assert run("rollout", "--bake=0", source(2))[::2] == (0, warning)
+    assert (
+        "not judged by traffic: a"
+        in finish(RolloutApi(db.transport).status(b"")).rollouts[0].unjudged
+    )
 
 
 def test_interrupted_rollout_pauses_and_never_stores_its_check(

@@ -16,7 +16,8 @@ from kvstore.member.rpc.records.rollouts import ROLLOUTS
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.schemas.checker import key_text
 from kvstore.store.auth.authorize import write_coverage
-from kvstore.util.quoting import NAMES_MAX
+from kvstore.store.mvcc.policies import PolicyTable
+from kvstore.util.quoting import NAMES_MAX, prefix_argument
 
 
 async def keep_types(
@@ -44,8 +45,8 @@ async def keep_types(
         problems.append(
             f"{key_text(writes.shown(key))} is {KIND_DESCRIPTIONS[Hint.decode(hint).kind]} only "
             "because it overrides a value that this change removes, so documents would have it as "
-            f"a string. The change cannot record its type, because {obstacle}; first delete that "
-            "override, or set it with a file or a patch"
+            f"a string. The change cannot record its type, because {obstacle}; first "
+            f"{_fix(machine.policies, key, is_visible=writes.may_read(key))}"
         )
     return findings_of(problems[:NAMES_MAX], t.NoticeKind.WRONG_TYPE)
 
@@ -56,3 +57,17 @@ async def keep_optional_types(
     """Like ``keep_types``, but only warn, because the service's own formats have no types."""
     findings = await keep_types(access, writes, hints)
     return [replace(each, kind=t.NoticeKind.READER) for each in findings]
+
+
+def _fix(policies: PolicyTable, key: bytes, *, is_visible: bool) -> str:
+    """Say how an override gets a type of its own."""
+    if not is_visible:
+        return "have its owner delete that override, or set its type with a file or a patch"
+    options = " --reveal" if policies.is_secret(key) else ""
+    if policies.rollout_policy(key) is not None:
+        options += " --rollout"
+    folder = prefix_argument(key[: key.rfind(b"/") + 1])
+    return (
+        "record it by removing the quotes around that override's value in "
+        f"`kvstore edit --prefix {folder}{options}`"
+    )

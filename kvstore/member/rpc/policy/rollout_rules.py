@@ -12,6 +12,7 @@ from kvstore import types as t
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, CommitContext
+from kvstore.member.rpc.records.untried import hiding_override
 from kvstore.schemas.checker import key_text
 from kvstore.store.apply import StateMachine
 from kvstore.store.auth.delegation import manages_policy
@@ -49,6 +50,8 @@ def check_rollout_rules(
             if not is_root:
                 raise _reserved_error()
             needs_root = True
+    if is_client and not caller.emergency:
+        _check_deleted_overrides(machine, request)
     return needs_root
 
 
@@ -127,6 +130,19 @@ def _deletion_error(policy: t.Policy, start: bytes) -> KvError:
     return error
 
 
+def _check_deleted_overrides(machine: StateMachine, request: Body) -> None:
+    """Reject a direct deletion that would give instances a change that no canary has tried."""
+    for each in _requests(request):
+        if isinstance(each, t.DeleteRangeRequest) and (
+            key := hiding_override(machine, each.key, each.range_end)
+        ):
+            folder = prefix_argument(key[: key.rfind(b"/") + 1])
+            raise ErrorKind.ROLLOUT_REQUIRED.detailed(
+                f'"{key_text(key)}" overrides a key that requires a rollout, and no instance has '
+                "tried that key's last change"
+            ).advise(f"; remove the override in `kvstore edit --prefix {folder} --rollout`")
+
+
 def _is_reserved(key: bytes, range_end: bytes) -> bool:
     high = upper_bound(key, range_end)
     return key < _SYSTEM_END and (high is None or high > max(key, t.SYSTEM_PREFIX))
@@ -149,6 +165,19 @@ def _only_marks_layer(machine: StateMachine, put: t.PutRequest) -> bool:
     return not (has_value or is_marker(put.key) or _is_reserved(put.key, b""))
 
 
+def _requests(request: Body) -> Iterator[Body]:
+    """Yield a request, or for a transaction the writes in every branch that can run."""
+    pending: list[Body | None] = [request]
+    while pending:
+        each = pending.pop()
+        if isinstance(each, t.TxnRequest):
+            # Without compares, the failure branch cannot run. Dry runs probe permissions with it.
+            for op in (*each.success, *(each.failure if each.compare else ())):
+                pending += (op.request_put, op.request_delete_range, op.request_txn)
+        elif each is not None:
+            yield each
+
+
 def _writes(
     machine: StateMachine, request: Body, *, may_mark: bool
 ) -> Iterator[tuple[bytes, bytes, int]]:
@@ -156,18 +185,12 @@ def _writes(
 
     With ``may_mark``, the marks of empty layers are omitted.
     """
-    pending: list[Body | None] = [request]
-    while pending:
-        each = pending.pop()
+    for each in _requests(request):
         if isinstance(each, t.PutRequest):
             if not (may_mark and _only_marks_layer(machine, each)):
                 yield each.key, b"", each.lease
         elif isinstance(each, t.DeleteRangeRequest):
             yield each.key, each.range_end, 0
-        elif isinstance(each, t.TxnRequest):
-            # Without compares, the failure branch cannot run. Dry runs probe permissions with it.
-            for op in (*each.success, *(each.failure if each.compare else ())):
-                pending += (op.request_put, op.request_delete_range, op.request_txn)
         elif isinstance(each, t.LeaseRevokeRequest):
             keys = machine.lessor.attached(t.LeaseId(each.ID))
             position = bisect_left(keys, t.SYSTEM_PREFIX)

@@ -19,6 +19,7 @@ from kvstore.member.rpc.policy.handlers import PolicyHandlers
 from kvstore.member.rpc.policy.prefix_quota import PrefixQuotaError
 from kvstore.member.rpc.policy.write_guard import values_to_validate
 from kvstore.member.rpc.read_set import ReadSet
+from kvstore.member.rpc.readers.definitions import DefinitionIndex
 from kvstore.member.rpc.readers.report_index import ReportIndex
 from kvstore.member.rpc.records.rollouts import (
     CHECKS,
@@ -38,6 +39,7 @@ from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollouts.routed import RoutedServices
 from kvstore.member.rpc.rollouts.status import States, StatusReader
+from kvstore.member.rpc.rollouts.untried_keys import UntriedKeys
 from kvstore.member.rpc.rollouts.waits import Waits
 from kvstore.member.rpc.system_access import SystemAccess
 from kvstore.member.rpc.waiter import call_async
@@ -83,6 +85,7 @@ class RolloutControl:
         kv: KvHandlers,
         policies: PolicyHandlers,
         index: ReportIndex,
+        definitions: DefinitionIndex,
         states: States,
         waits: Waits,
     ) -> None:
@@ -96,6 +99,7 @@ class RolloutControl:
             routed=RoutedServices(access),
             waits=waits,
         )
+        self._untried = UntriedKeys(access, definitions, partial(self._reader, SYSTEM))
         self._kv = kv
         self._policies = policies
         self._retrying = asyncio.Lock()
@@ -400,8 +404,8 @@ class RolloutControl:
             return await self._end(stored, request, guards, SYSTEM)
         if action == t.RolloutAction.COMMIT:
             author = self._author(stored.rollout)
-            if untried := await self._untried(stored.rollout, only_canaries=True):
-                raise KvError(Code.INVALID_ARGUMENT, f"no canary has tried {untried}")
+            if untried := await self._untried.first(stored.rollout, only_canaries=True):
+                raise KvError(Code.INVALID_ARGUMENT, f"no canary has tried {untried.subject}")
             context = AuthorContext(principal=author.user)
             return await self._commit(_noted(stored, request), [], context, author)
         if action == t.RolloutAction.STEP:
@@ -457,7 +461,10 @@ class RolloutControl:
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
         result = replace(rollout, state=t.RolloutState.COMMITTED)
-        txn = transactions.commit(stored, changes, guards)
+        untried = await self._untried.records(rollout)
+        self._check_bytes(txn_bytes(untried))
+        txn = transactions.commit(stored, changes, [*guards, *untried.compare])
+        txn.success += untried.success
         await _yield_if_large(changes)
         txn.success += await history.additions(self._access, stored, result)
         user = rollout.user if rollout.by_leader else identity.name
@@ -594,11 +601,17 @@ class RolloutControl:
         request = t.RolloutStatusRequest(rollout.prefix, [each.key for each in rollout.changes])
         status = await self._reader(SYSTEM).status(request)
         requirements.check_canary_step(self._access.backend.machine.policies, rollout, status)
-        untried = await self._untried(rollout)
+        untried = await self._untried.first(rollout)
         if untried or not any(instance.affected for instance in status.instances):
-            subject = untried or f"the changed keys under {text_of(rollout.prefix)}"
+            keys = f"the changed keys under {text_of(rollout.prefix)}"
+            subject = untried.subject if untried else keys
             policies, advice = self._access.backend.machine.policies, ""
             problem = f"no instance reports that it reads {subject}; start the instances"
+            if untried and untried.exposure:
+                problem = (
+                    f"every running instance overrides {subject}, but {untried.exposure}; start an "
+                    "instance without the override, so that it can try the change"
+                )
             if rollout.needs_approval:
                 problem += ", or use steps 'none' if they do not report"
             elif any(policies.rollout_policy(each.key) for each in rollout.changes):
@@ -613,18 +626,6 @@ class RolloutControl:
         if problem := messages.unmet_requirement(rollout, status):
             raise KvError(Code.FAILED_PRECONDITION, problem)
         return messages.warnings(rollout, status)
-
-    async def _untried(self, rollout: t.Rollout, *, only_canaries: bool = False) -> str:
-        """Name a key that requires a rollout, but that no instance or no canary reads."""
-        policies = self._access.backend.machine.policies
-        keys = [each.key for each in rollout.changes if policies.rollout_policy(each.key)]
-        if not keys or rollout.emergency or rollout.steps == [t.NO_STEPS]:
-            return ""
-        reader = self._reader(SYSTEM)
-        instances = (await reader.status(t.RolloutStatusRequest(rollout.prefix))).instances
-        tried = [each for each in instances if not only_canaries or each.has(rollout.id)]
-        untried = reader.untried(keys, tried)
-        return f"{text_of(untried[0])}, which requires a rollout" if untried else ""
 
     async def _with_hints(
         self, caller: CallContext, changes: list[t.RolloutChange], txn: t.TxnRequest

@@ -86,6 +86,7 @@ class StatusReader:
                 rollout.changes = [self._with_value(c, revision, request.reveal) for c in changes]
         reports, exits = await access.sliced(partial(self._list, request, keys, revision))
         instances = sorted(merged(reports, exits), key=lambda report: report.name)
+        self._add_overriding(request.keys, instances, stored)
         if registered := [each for each in instances if each.registration]:
             # Only the choice of canaries needs the routes, and its requests name the changed keys.
             reads_routes = request.keys and self._visibility.may_read([ROUTES])
@@ -238,7 +239,7 @@ class StatusReader:
             prefixes = tuple(report.prefixes)
             if prefixes not in known:
                 is_listed = self._visibility.lists(request.prefix, prefixes)
-                is_affected = is_listed and any(self._sees(prefixes, key) for key in request.keys)
+                is_affected = is_listed and any(self.sees(prefixes, key) for key in request.keys)
                 known[prefixes] = is_listed, self._visibility.may_read(report.prefixes), is_affected
             is_listed, is_readable, report.affected = known[prefixes]
             if is_listed and not self._visibility.concerns(report.user, prefixes):
@@ -250,20 +251,44 @@ class StatusReader:
                 (exits if name.startswith(EXITS) else instances).append(report)
         return instances, exits
 
-    def untried(self, keys: list[bytes], instances: list[t.InstanceReport]) -> list[bytes]:
-        """Return the keys that none of the instances reads."""
+    def _add_overriding(
+        self, keys: Sequence[bytes], instances: list[t.InstanceReport], stored: list[StoredRollout]
+    ) -> None:
+        """For a key that all instances override, count them all as affected.
+
+        They then confirm that its change is harmless. It may still change the override's type.
+        """
         lists = {tuple(each.prefixes) for each in instances}
-        return [key for key in keys if not any(self._sees(each, key) for each in lists)]
+        seeing = {tuple(each.prefixes) for each in instances if each.affected}
+        if not keys or lists == seeing:
+            return
+        live = {each.id for each in instances}
+        # They must not take the place of a canary that used the value, and may have died of it.
+        lost = {
+            change.key
+            for rollout in (each.rollout for each in stored if each.rollout.in_progress)
+            if rollout.exited or any(canary.id not in live for canary in rollout.canaries)
+            for change in rollout.changes
+        }
+        hidden = [k for k in keys if k not in lost and not any(self.sees(it, k) for it in seeing)]
+        overriding = {it for it in lists - seeing if any(key.startswith(it) for key in hidden)}
+        for each in instances:
+            if tuple(each.prefixes) in overriding:
+                # Its values stay the same, so it does not restart for this change.
+                each.affected, each.reload = True, each.reload and t.RELOAD_LIVE
 
-    def _sees(self, prefixes: tuple[bytes, ...], key: bytes) -> bool:
+    def sees(self, prefixes: tuple[bytes, ...], key: bytes) -> bool:
         """Return whether a key is in a layer, and no later layer overrides it."""
-        return any(
-            not any(self._overrides(later + key[len(prefix) :]) for later in prefixes[position:])
-            for position, prefix in enumerate(prefixes, 1)
-            if key.startswith(prefix)
-        )
+        return b"" in self.overrides(prefixes, key)
 
-    def _overrides(self, key: bytes) -> bool:
+    def overrides(self, prefixes: tuple[bytes, ...], key: bytes) -> Iterator[bytes]:
+        """Yield a key's nearest override for each layer that has it, or an empty string if none."""
+        for position, prefix in enumerate(prefixes, 1):
+            if key.startswith(prefix):
+                later = (each + key[len(prefix) :] for each in prefixes[position:])
+                yield next(filter(self._is_override, later), b"")
+
+    def _is_override(self, key: bytes) -> bool:
         record = self._access.store.get(key) if key and self._readable.covers(key) else None
         # A mapping may be merged with the one below it instead of replacing it.
         return record is not None and not _MAPPING.search(record.value[:4096])

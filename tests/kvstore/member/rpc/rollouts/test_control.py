@@ -233,3 +233,24 @@ async def test_instance_that_overrides_a_key_is_not_affected(cluster: Cluster) -
     await report(host, t.Reporter([b"base/b/"], "sibling"))
     instances = (await status(host, b"base/", keys=[b"base/a"])).instances
     assert [each.name for each in instances if each.affected] == ["empty", "mapping", "reversed"]
+
+
+@scenario(size=1)
+async def test_overriding_instances_are_canaries_only_if_nobody_uses_the_key(
+    cluster: Cluster,
+) -> None:
+    async def affected() -> list[tuple[str, str]]:
+        instances = (await status(host, b"shop/", keys=[b"shop/a"])).instances
+        return [(each.name, each.reload) for each in instances if each.affected]
+
+    host, user = await upgraded(cluster), t.Reporter([b"shop/"], "user")
+    await host.put(b"local/a", b"1")
+    await report(host, t.Reporter([b"shop/", b"local/"], "overrider"), reload=t.RELOAD_RESTART)
+    assert await affected() == [("overrider", t.RELOAD_LIVE)]
+    await report(host, user)
+    assert await affected() == [("user", "")]
+    await start(host, planned(host, {b"shop/a": b"2"}))
+    canary = (await status(host)).instances[1]
+    await update(host, Action.STEP, step=1, canaries=[t.Canary(canary.id, canary.name)])
+    await report(host, user, remove=True)
+    assert await affected() == []
