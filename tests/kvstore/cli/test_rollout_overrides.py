@@ -129,4 +129,4 @@ def test_advice_lets_an_override_keep_its_type(db, run, follow_advice, protected
     code, _, errors = run(*PROMOTE)
     assert (code, db.get("config/shop/debug")) == (0, None), errors
     with db.settings(dict, *LAYERS) as settings:
-        assert settings.current["debug"] is False
+        assert settings.value["debug"] is False
