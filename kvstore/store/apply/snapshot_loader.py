@@ -275,7 +275,7 @@ class SnapshotLoader:
         section = SECTIONS.get(name)
         if section is None:
             raise _unsupported(f"an unknown section {name!r}")
-        if self._counter is None or name not in ("retained", "hints"):
+        if self._counter is None or section.is_summarized:
             section.load(self._machine, rows)
         elif name == "hints" and self._excerpt is not None:
             self._excerpt.take_hints(msgspec.convert(rows, list[tuple[bytes, int, str]]))

@@ -33,10 +33,13 @@ class Section(NamedTuple):
         export: Captures the table. The rows are read later, while commands are applied, so they
             must not change. A row of None is skipped, and lets the reader pause.
         load: Adds the next rows to a new state. Sections are loaded in order, before any version.
+        is_summarized: Whether a backup's summary loads it. A summary has no keys and no leases, so
+            it must skip the tables that refer to those.
     """
 
     export: Callable[[ReplicatedState], Iterable[Row | None]]
     load: Callable[[ReplicatedState, Sequence[Any]], None]
+    is_summarized: bool
 
 
 def _row_of(record: msgspec.Struct) -> Row:
@@ -159,14 +162,14 @@ def _load_auth_revisions(state: ReplicatedState, rows: Sequence[Any]) -> None:
 
 
 SECTIONS: Final = {
-    "policy_revision": Section(_export_policy_revision, _load_policy_revision),
-    "policy_changes": Section(_export_policy_changes, _load_policy_changes),
-    "policies": Section(_export_policies, _load_policies),
-    "retained": Section(_export_retained, _load_retained),
-    "replicas": Section(_export_replicas, _load_replicas),
-    "tokens": Section(_export_tokens, _load_tokens),
-    "issuers": Section(_export_issuers, _load_issuers),
-    "hints": Section(_export_hints, _load_hints),
-    "lease_teams": Section(_export_lease_teams, _load_lease_teams),
-    "auth_revisions": Section(_export_auth_revisions, _load_auth_revisions),
+    "policy_revision": Section(_export_policy_revision, _load_policy_revision, is_summarized=True),
+    "policy_changes": Section(_export_policy_changes, _load_policy_changes, is_summarized=True),
+    "policies": Section(_export_policies, _load_policies, is_summarized=True),
+    "retained": Section(_export_retained, _load_retained, is_summarized=False),
+    "replicas": Section(_export_replicas, _load_replicas, is_summarized=True),
+    "tokens": Section(_export_tokens, _load_tokens, is_summarized=True),
+    "issuers": Section(_export_issuers, _load_issuers, is_summarized=True),
+    "hints": Section(_export_hints, _load_hints, is_summarized=False),
+    "lease_teams": Section(_export_lease_teams, _load_lease_teams, is_summarized=False),
+    "auth_revisions": Section(_export_auth_revisions, _load_auth_revisions, is_summarized=True),
 }
