@@ -89,6 +89,9 @@ def export_files(
         if keys.get(path) not in document.values:
             del existing[path]
     before = folder_values(existing, str(location))
+    if b"" not in before and _has_needless_mark(document):
+        document = document._replace(values={k: v for k, v in document.values.items() if k})
+        secrets = [name for name in secrets if name]
     edits: Sequence[bytes] = []
     if SETTINGS in existing:
         edits = find_edits(_overwritable_values(before, document, secrets))
@@ -119,6 +122,16 @@ def export_files(
     hint = _PREDATE_HINT if plan.is_new else _PRUNE_HINT
     result = ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored)
     return result.with_values(after, document, edits)
+
+
+def _has_needless_mark(document: Document) -> bool:
+    """Check whether a layer has both values and the mark that allows it to be empty.
+
+    The mark needs no file, because no prune deletes it.
+    """
+    values = document.values
+    is_marked = document.prefix.endswith(b"/") and values.get(b"") == b""
+    return is_marked and b"" not in document.hints and len(values) > 1
 
 
 def _is_private(values: Mapping[bytes, bytes], protected: Collection[bytes], old: bytes) -> bool:

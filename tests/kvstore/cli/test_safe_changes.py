@@ -246,3 +246,19 @@ def test_advice_for_removing_a_required_override_works(run, db, tmp_path):
     assert "remove app/password with 'kvstore del'" in run(*apply)[2]
     assert "unless another layer supplies it" in run("del", "app/password")[2]
     assert run(*apply)[0] == 0
+
+
+def test_mark_of_a_layer_is_exported_only_without_other_keys(run, db, tmp_path):
+    marked, filled = tmp_path / "marked", tmp_path / "filled"
+    db.put("app/", "")
+    assert run("export", "app/", str(marked))[::2] == (0, "")
+    db.put("app/a", "1")
+    db.put("app/b", "2")
+    for folder in (marked, filled):
+        assert run("export", "app/", str(folder))[::2] == (0, "")
+        assert run("diff", "--prune", str(folder))[0] == 0
+    assert (marked / "%value").exists()
+    assert sorted(path.name for path in filled.glob("[!.]*")) == ["a", "b"]
+    (filled / "b").unlink()
+    assert run("apply", "-y", "--prune", str(filled))[::2] == (0, "")
+    assert stored(db) == {"app/": "", "app/a": "1"}
