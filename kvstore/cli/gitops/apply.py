@@ -199,7 +199,7 @@ def _commit(client: Client, planned: SourcePlan, *, yes: bool, dry_run: bool) ->
         # Other keys may change during the prompt, so the engine checks the plan again.
         committer.confirm(planned.preview, planned.plan.counts())
     revision = revision or committer.send(planned.commit_request()).revision
-    planned.record(print_warning, is_applied=True)
+    planned.record(Store(client.transport), print_warning, is_applied=True)
     return revision
 
 

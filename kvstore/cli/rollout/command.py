@@ -149,7 +149,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
         return 0
     options["message"] = options["message"] or default_message(source)
     if not options["dry_run"]:
-        planned.record(print_warning, is_applied=False)
+        planned.record(store, print_warning, is_applied=False)
     return roll_out(client, plan, options, source.commit)
 
 

@@ -10,13 +10,14 @@ import base64
 import hashlib
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.listing import Listing
 from kvstore.errors import ConfigError
 from kvstore.types import KeyVersion
 from kvstore.util.text_encoding import decode_text
@@ -40,7 +41,8 @@ class Baseline(msgspec.Struct):
         prefix: The exported prefix.
         revisions: The mod revision of each key when it was exported, or last overwritten.
         sent: A digest of the last value that was sent for each key. A rollout may commit it after
-            its command has ended, so its revision is unknown.
+            its command has ended, so its revision is unknown. An edit that was sent to another
+            prefix counts too, because a promotion may bring it here.
         unedited: A digest of each key's value in the files when it was last exported or applied.
             Baselines from before 0.14.0 have none.
     """
@@ -74,6 +76,28 @@ class Baseline(msgspec.Struct):
         if is_applied and unedited is not None:
             unedited = unedited | sent
         return Baseline(self.cluster_id, self.prefix, revisions, self.sent | sent, unedited)
+
+    def edits_in(self, changes: Iterable[PlannedChange], prefix: bytes) -> dict[bytes, str]:
+        """Return the digests of the edited values among another prefix's changes, by own key."""
+        if self.unedited is None:
+            return {}
+        sent = {self.prefix + it.key.removeprefix(prefix): digest(it.value) for it in changes}
+        return {key: each for key, each in sent.items() if each != self.unedited.get(key, "")}
+
+    def after_sending_elsewhere(self, edits: Mapping[bytes, str], stored: Listing) -> Baseline:
+        """Return the baseline once some edits have been sent to another prefix.
+
+        Their digests replace earlier ones, so a stored version that matches an earlier digest is
+        recorded by its revision instead.
+        """
+        revisions = dict(self.revisions)
+        for key in edits:
+            item = stored.items.get(key)
+            if self.sent.get(key) == digest(item.value if item else None):
+                revisions[key] = item.revision if item else 0
+        return Baseline(
+            self.cluster_id, self.prefix, revisions, {**self.sent, **edits}, self.unedited
+        )
 
 
 def digest(value: bytes | None) -> str:

@@ -108,7 +108,7 @@ class ApplyLoop:
             if not plan.changes:
                 return f"nothing to change at revision {plan.revision}"
             self._revision = self._commit(planned)
-        planned.record(log.warning, is_applied=True)
+        planned.record(self._store, log.warning, is_applied=True)
         return f"{plan.counts()}, revision {self._revision}"
 
     def _commit(self, planned: SourcePlan) -> int:

@@ -55,9 +55,11 @@ class Drift(NamedTuple):
             )
         if not self.stale_keys:
             return ""
+        # Without --force, an export keeps an edited value, which then stays stale.
         problem = (
-            f"after {label} was exported. Export it again (with --reveal to update a secret, or "
-            "--prune to remove a deleted key) and repeat any edits to these keys, or"
+            f"after {label} was exported. Save your edits elsewhere, run 'kvstore export' again "
+            "with --force (and --reveal to update a secret, or --prune to remove a deleted key), "
+            "and repeat the edits. Or, in this command,"
         )
         if source.history is not None:
             problem = (

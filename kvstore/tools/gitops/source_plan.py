@@ -5,6 +5,7 @@ dry run. If they spare a key or name a removed one, which is rare, the dry run i
 """
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -16,13 +17,14 @@ from kvstore.changes.folders.file_warnings import missed_file_warning, whole_fil
 from kvstore.changes.plan import Plan
 from kvstore.changes.sources.keys import keys_source
 from kvstore.client import Store
-from kvstore.documents.planning.baseline import is_origin
+from kvstore.documents.planning.baseline import Baseline, is_origin
 from kvstore.documents.planning.safeguards import ignored_files
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.errors import KvstoreError
+from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.gitops.baseline import read_header, write_baseline
 from kvstore.tools.gitops.drift import Drift, find_drift
 from kvstore.tools.gitops.git import GitError
+from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.removed_layers import removed_from_layers
 from kvstore.tools.gitops.removed_secrets import removed_secrets
 from kvstore.types.prefixes import check_all_keys
@@ -41,6 +43,7 @@ class SourcePlan(NamedTuple):
     Attributes:
         source: Has a baseline or a stamp only if that is of the plan's prefix and cluster.
         rejection: Why the engine would not make the changes.
+        baseline: The baseline of the files, whichever prefix and cluster they were exported from.
     """
 
     request: t.ChangeRequest
@@ -50,6 +53,7 @@ class SourcePlan(NamedTuple):
     source: SourceKeys
     location: Path
     drift: Drift
+    baseline: Baseline | None
 
     def staleness(self) -> str:
         """Describe the versions that the source has not seen, or why they are unknown."""
@@ -69,14 +73,32 @@ class SourcePlan(NamedTuple):
         """Return the request that checks and makes these changes, unless their keys changed."""
         return replace(self.request, dry_run=False, planned=self.preview.planned())
 
-    def record(self, warn: Callable[[str], None], *, is_applied: bool) -> None:
+    def record(self, store: Store, warn: Callable[[str], None], *, is_applied: bool) -> None:
         """Update an export's baseline, so that these changes do not count as someone else's."""
-        if (baseline := self.source.baseline) is not None:
-            try:
-                after = baseline.after(self.plan.changes, is_applied=is_applied)
-                write_baseline(self.location, after)
-            except OSError as error:
-                warn(f"the next change from {self.location} may need --force: {error}")
+        if self.source.baseline is not None:
+            after = self.source.baseline.after(self.plan.changes, is_applied=is_applied)
+        elif (with_edits := self._baseline_of_other_prefix(store)) is not None:
+            after = with_edits
+        else:
+            return
+        try:
+            write_baseline(self.location, after)
+        except OSError as error:
+            warn(f"the next change from {self.location} may need --force: {error}")
+
+    def _baseline_of_other_prefix(self, store: Store) -> Baseline | None:
+        """Add this plan's edits to the baseline of another prefix in the same cluster, if any."""
+        baseline = self.baseline
+        if baseline is None:
+            return None
+        edits = baseline.edits_in(self.plan.changes, self.plan.prefix)
+        if not edits:
+            return None
+        # The user may have no access to that prefix. Without a record, the check is only stricter.
+        with suppress(KvError):
+            if read_header(store, baseline.prefix).cluster_id == baseline.cluster_id:
+                return baseline.after_sending_elsewhere(edits, read_listing(store, baseline.prefix))
+        return None
 
 
 def default_message(source: SourceKeys) -> str:
@@ -137,7 +159,7 @@ def _plan(
         preview, rejection = _dry_run(store, request, retry)
     plan = _with_file_advice(Plan.of_response(preview), source, is_rollout=settings.for_rollout)
     plan = plan._replace(notices=[*plan.notices, *drift.notices])
-    return SourcePlan(request, preview, rejection, plan, own, location, drift)
+    return SourcePlan(request, preview, rejection, plan, own, location, drift, source.baseline)
 
 
 def with_ignored(source: SourceKeys, stored: Iterable[bytes]) -> SourceKeys:

@@ -444,6 +444,60 @@ def test_export_keeps_an_unapplied_edit(run, db, export):
     assert run("diff", path)[0] == 0
 
 
+def test_advice_for_an_edit_of_a_changed_key_works(run, db, export):
+    path, edit = export
+    db.put("app/mode", "theirs")
+    edit("mode", "one", "mine")
+    assert "run 'kvstore export' again with --force" in run("apply", "-y", path)[2]
+    assert run("export", "--force", "app/", path)[::2] == (0, "")
+    edit("mode", "theirs", "mine")
+    assert run("apply", "-y", path)[::2] == (0, "")
+    assert stored(db)["mode"] == "mine"
+
+
+def stage(run, path):
+    assert run("apply", "-y", "--prefix=staging/", path)[0] == 0
+
+
+def promote(run):
+    assert run("promote", "staging/", "app/", "--yes")[0] == 0
+
+
+@pytest.mark.parametrize("is_staged_again", [False, True])
+def test_promotion_of_an_own_edit_is_not_stale(run, db, export, is_staged_again):
+    path, edit = export
+    edit("mode", "one", "two")
+    stage(run, path)
+    promote(run)
+    edit("mode", "two", "three")
+    if is_staged_again:
+        stage(run, path)
+    assert run("apply", "-y", path)[::2] == (0, "")
+    assert stored(db)["mode"] == "three"
+
+
+@pytest.mark.parametrize("key", ["staging/mode", "staging/rps"])
+def test_promotion_of_another_users_change_is_protected(run, db, export, key):
+    path, edit = export
+    edit("mode", "one", "two")
+    stage(run, path)
+    db.put(key, "5")
+    promote(run)
+    assert "changed after the export" in run("apply", "-y", path)[2]
+    assert "5" in stored(db).values()
+
+
+def test_rollback_of_a_promoted_edit_is_protected(run, db, export):
+    path, edit = export
+    stage(run, path)
+    edit("mode", "one", "two")
+    stage(run, path)
+    promote(run)
+    db.put("app/mode", "one")
+    assert "app/mode was changed after the export" in run("apply", "-y", path)[2]
+    assert stored(db)["mode"] == "one"
+
+
 def test_export_overwrites_an_edit_that_another_copy_applied(run, db, export):
     path, edit = export
     edit("mode", "one", "two")
