@@ -92,13 +92,23 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
             command=command("curl", "-v", f"{running[0].url}/health"),
             runbook="docs/operations/tls.md",
         )
+    diagnosis = "If --endpoints is correct, the members are down or overloaded."
+    first_command = "systemctl start kvstore"
+    if len(unreachable) == 1:
+        diagnosis = (
+            "First try the addresses of all members, because a majority may be healthy. Clients "
+            "use only the endpoints that they are given, so list all members in --endpoints or "
+            "KVSTORE_ENDPOINTS, also for 'run', agents and gateways. If none responds, the members "
+            "are down or overloaded."
+        )
+        first_command = "kvstore doctor --endpoints=URL,URL,URL"
     return problem(
-        advice=f"{reasons}. If --endpoints is correct, the members are down or overloaded. Do not "
-        "restart a member whose log reports an overload. Start at least a majority of the members, "
-        "with the same flags and data. If a member exits, its log has the "
-        "cause. Do not start a member whose data is lost: if a majority is, run 'kvstore recover' "
-        f"on a survivor or, without one, 'kvstore recover --from-backup'. {SYSTEMD_NOTE}",
-        command="systemctl start kvstore",
+        advice=f"{reasons}. {diagnosis} Do not restart a member whose log reports an overload. "
+        "Start at least a majority of the members, with the same flags and data. If a member "
+        "exits, its log has the cause. Do not start a member whose data is lost: if a majority is, "
+        "run 'kvstore recover' on a survivor or, without one, 'kvstore recover --from-backup'. "
+        f"{SYSTEMD_NOTE}",
+        command=first_command,
         runbook="docs/runbooks/members.md#etcdinsufficientmembers",
     )
 

@@ -489,7 +489,13 @@ def test_no_reachable_endpoint_comes_with_advice() -> None:
     assert (result.id, result.severity) == ("no-endpoint", "critical")
     assert "Start at least a majority" in result.advice
     assert "down or overloaded" in result.advice
-    assert result.command
+    assert result.command == "systemctl start kvstore"
+
+
+def test_advice_for_one_unreachable_endpoint_begins_with_the_other_members() -> None:
+    (result,) = problems(ClusterHealth(), ClientView(endpoints=(seen(1, error="refused"),)))
+    assert "refused. First try the addresses of all members" in result.advice
+    assert result.command == "kvstore doctor --endpoints=URL,URL,URL"
 
 
 # --- merged reports -------------------------------------------------------------------------------
