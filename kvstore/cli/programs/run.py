@@ -270,12 +270,15 @@ def run(
     worker_of = service if service and registrar is None and not no_report else ""
     source = prefixes or (service, host)
     cache_path = _cache_path(cache, file, directory, source, no_cache=no_cache)
+    on_wait = log if has_files or cache else _log_with_cache_advice
     identity = (source, service, instance, settings["address"], ready, file, directory)
     # Probes get a response even while this waits for the cluster.
     with _probes(listen_probes) as probes, _record(client, options, identity) as record:
         defined = None
         if not prefixes:
-            defined = wait_for_service(client, service or "", host, cache=cache_path)
+            defined = wait_for_service(
+                client, service or "", host, cache=cache_path, on_wait=on_wait
+            )
             keep_case = keep_case or defined.definition.keep_case
             expand = expand or defined.definition.expand
         layers = layers_of(prefixes, optional, defined)
@@ -305,6 +308,7 @@ def run(
                 name,
                 child,
                 cache=cache_path,
+                on_wait=on_wait,
                 turns=turns,
                 service=worker_of,
                 format_name=format_name,
@@ -412,6 +416,10 @@ def _cache_path(
         return default.choose()
     default.delete()
     return cache
+
+
+def _log_with_cache_advice(reason: str) -> None:
+    log(f"{reason}; with --cache FILE, later starts can proceed during an outage")
 
 
 def _record(

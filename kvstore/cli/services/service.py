@@ -121,6 +121,7 @@ def register(
                         raise click.ClickException(f"cannot register the instance: {rejection}")
             child.wait(has_ended)
             code = child.finish() if command else 0
+            child.log_fatal_signal()
             if command and not child.is_ending and (code or not was_ready):
                 when = "" if was_ready else " before it was ready"
                 registrar.fail(f"{command[0]} exited with code {code}{when}")

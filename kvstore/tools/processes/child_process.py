@@ -121,6 +121,8 @@ class ChildProcess:
         self._process: subprocess.Popen[bytes] | None = None
         self._name = ""
         self._end_signal = 0
+        self._known_signals: set[int] = set()
+        """The signals that the current command got from this process, or that were logged."""
         self._reaps = self._has_forwarded = False
         self._scan_at = self._kill_at = math.inf
         self.before_stop: Callable[[], None] = lambda: None
@@ -188,12 +190,22 @@ class ChildProcess:
             # Python opens no inheritable descriptor (PEP 446), so only inherited ones are passed.
             self._process = start(command, variables, close_fds=not is_posix())
             self._name = command[0]
+            self._known_signals.clear()
 
     def send(self, number: int) -> None:
         """Send a signal to the command, if it is running."""
         if self._process is not None:
             self._scan()
+            self._known_signals.add(number)
             self._process.send_signal(number)
+
+    def log_fatal_signal(self) -> None:
+        """Name the signal that has killed the command, once, unless this process sent it."""
+        code = None if self._process is None else self._process.returncode
+        if code is None or code >= 0 or -code in self._known_signals:
+            return
+        self._known_signals.add(-code)
+        self._log(f"{self._name} was killed by {signals.name_of(-code)}")
 
     def sleep(self, seconds: float) -> bool:
         """Wait, and return False as soon as this process is asked to exit."""
@@ -282,6 +294,7 @@ class ChildProcess:
         return {} if self._tree is None else self._tree.scan()
 
     def _forward(self, number: int) -> None:
+        self._known_signals.add(number)  # The terminal may deliver it instead of ``send``.
         self._has_forwarded |= number not in signals.RESIZE
         is_stop = number in signals.TERMINATING or number == self._stop_signal
         if is_stop and not (self.survives_quit and number in signals.QUIT):

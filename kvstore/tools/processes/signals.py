@@ -54,6 +54,11 @@ def signal_queue() -> Iterator[SimpleQueue[int]]:
             signal.signal(number, handler)
 
 
+def name_of(number: int) -> str:
+    """Return a signal's name. Most real-time signals have only a number."""
+    return signal.Signals(number).name if number in signal.Signals else f"signal {number}"
+
+
 def is_from_terminal(number: int) -> bool:
     """Check whether the signal came from the terminal (Ctrl-C), so the child received it too.
 

@@ -75,6 +75,11 @@ class Feed:
         run(self.source.rejected(view, reason))
 
 
+def log(message: str) -> None:
+    """Print one line to standard error, marked so that it stands out from a child's output."""
+    print_status(f"kvstore: {escape_bytes(message.encode(errors='backslashreplace'))}")
+
+
 def wait_for_service(
     client: Client,
     name: str,
@@ -82,6 +87,7 @@ def wait_for_service(
     wait_seconds: float = START_SECONDS,
     *,
     cache: str | os.PathLike[str] | None = None,
+    on_wait: Callable[[str], None] = log,
 ) -> DefinedService:
     """Return a service's layers, once the cluster or the cache file provides them.
 
@@ -91,7 +97,7 @@ def wait_for_service(
     with client_log_on_stderr(_LogHandler()):
         return with_retries(
             lambda: run(resolve_service(client.transport, name, host, cache or None)),
-            on_wait=log,
+            on_wait=on_wait,
             seconds=wait_seconds,
         )
 
@@ -105,6 +111,7 @@ def open_feed(
     wait_seconds: float = START_SECONDS,
     *,
     cache: str | os.PathLike[str] | None = None,
+    on_wait: Callable[[str], None] = log,
     turns: Turns | None = None,
     service: str = "",
     is_optional: bool = False,
@@ -147,7 +154,7 @@ def open_feed(
     with client_log_on_stderr(_LogHandler()):
         with_retries(
             lambda: run(source.read_first(is_optional=is_optional)),
-            on_wait=log,
+            on_wait=on_wait,
             seconds=wait_seconds,
         )
         try:
@@ -178,11 +185,6 @@ def merged_keys(view: ConfigView, layers: int | None = None) -> dict[bytes, byte
 def describe(view: ConfigView) -> str:
     """Name a view in a log message."""
     return f"revision {view.revision}" + (f" (rollout {view.rollout})" if view.rollout else "")
-
-
-def log(message: str) -> None:
-    """Print one line to standard error, marked so that it stands out from a child's output."""
-    print_status(f"kvstore: {escape_bytes(message.encode(errors='backslashreplace'))}")
 
 
 class _LogHandler(logging.Handler):

@@ -149,6 +149,7 @@ class Supervisor:
         if machine.state.error:
             raise Rejected(machine.state.error)
         if code := child.finish():
+            child.log_fatal_signal()
             if not child.is_ending:
                 self._feed.failure = f"{self._options.command[0]} exited with code {code}"
             child.stop()
@@ -223,6 +224,7 @@ class Supervisor:
         self._observe_check(seen)
         if state.current is not None and not seen.is_running:
             seen.exit_code = child.exit_code
+            child.log_fatal_signal()
         is_checking = state.phase is Phase.CHECKING
         if seen.has_ended and not (state.is_pending or is_checking):
             return seen

@@ -12,6 +12,7 @@ from kvstore.client import KvError
 from kvstore.client.settings import brief_read, config_cache
 from kvstore.client.settings.config_cache import ConfigCache, DefaultCachePath
 from kvstore.errors import Code, ErrorKind
+from kvstore.tools.common.retry import with_retries
 from kvstore.tools.programs import feed
 from kvstore.tools.programs.delivery import default_cache
 from tests.support.tools import needs
@@ -98,6 +99,19 @@ def test_option_deletes_the_default_cache(run, command, option):
 def test_variables_are_not_cached(run):
     assert run("run", "--prefix=a/", "true")[0] == 0
     assert list(Path().iterdir()) == []
+
+
+@pytest.mark.parametrize("source", ["--prefix=a/", "--service=web"])
+@pytest.mark.parametrize("options", [(), ("--cache=named",), ("--dir=conf",)])
+def test_only_a_wait_without_a_cache_advises_one(run, fail, monkeypatch, source, options):
+    def interrupted(action, on_wait, **_):
+        return with_retries(action, on_wait, Mock(side_effect=KeyboardInterrupt))
+
+    monkeypatch.setattr(feed, "with_retries", interrupted)
+    fail()
+    advice = "" if options else "; with --cache FILE, later starts can proceed during an outage"
+    error = run("run", source, *options, "true")[2]
+    assert error.splitlines()[0] == f"kvstore: waiting: etcdserver: no leader{advice}"
 
 
 def test_conflicting_options_are_rejected(run):

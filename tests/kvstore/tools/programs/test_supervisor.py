@@ -207,6 +207,23 @@ def test_command_that_crashes_while_waiting_needs_no_turn(scene):
     assert scene.events[2:4] == ["start b", "applied b"]
 
 
+@pytest.mark.parametrize(("number", "name"), [(KILL, "SIGKILL"), (40, "signal 40")])
+def test_signal_that_kills_the_command_is_logged_once(scene, capsys, number, name):
+    assert scene.run("a", lambda: setattr(scene.process, "returncode", -number)) == 128 + number
+    assert capsys.readouterr().err == f"server was killed by {name}\n"
+
+
+def test_signal_from_elsewhere_is_logged_although_it_stopped_an_earlier_process(scene, capsys):
+    scene.run("a", "b", lambda: setattr(scene.process, "returncode", -TERM))
+    assert capsys.readouterr().err.count("server was killed by SIGTERM") == 1
+
+
+@pytest.mark.parametrize("value", ["a", "stubborn"])
+def test_sent_and_forwarded_signals_are_not_logged(scene, capsys, value):
+    assert scene.run(value, "b") == TERMINATED
+    assert "was killed by" not in capsys.readouterr().err
+
+
 def test_restart_drains_first_and_holds_the_turn_until_registered_again(scene):
     scene.run("a", "b", is_service=True)
     assert scene.log == [
