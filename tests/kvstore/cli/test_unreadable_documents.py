@@ -260,8 +260,9 @@ def test_doctor_lists_each_reader_once_and_builds_each_file_once(db, monkeypatch
     for name in names:
         db.apply(f"config/{name}/", {"port": 80, "db": {"host": "a"}})
         assert run("service", "add", name)[0] == 0
-    listed, built = [], []
-    under, assemble = DefinitionIndex.under, readability.assemble
+    listed: list[str] = []
+    built: list[str] = []
+    under, assemble = DefinitionIndex.under, vars(readability)["assemble"]
 
     async def counted_under(*arguments):
         definitions = await under(*arguments)

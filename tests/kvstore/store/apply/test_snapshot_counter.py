@@ -10,7 +10,9 @@ from kvstore.types import (
     CompactionRequest,
     DeleteRangeRequest,
     LeaseGrantRequest,
+    LeaseId,
     Member,
+    MemberId,
     PutRequest,
     TrustedIssuer,
 )
@@ -49,9 +51,9 @@ def test_snapshot_with_every_section_is_summarized():
     rig.compact()
     rig.write(LeaseGrantRequest(60, 7))
     rig.write(PutRequest(b"b", lease=7))
-    machine.lessor.assign(7, "shop.")
+    machine.lessor.assign(LeaseId(7), "shop.")
     machine.store.hints.add(b"b", machine.store.revision, "number")
-    machine.roster.members[9] = Member(ID=9, isLearner=True, isReplica=True)
+    machine.roster.members[MemberId(9)] = Member(ID=9, isLearner=True, isReplica=True)
     machine.auth.changed_at["shop."] = 1
     machine.auth.services.add_token(ServiceToken("ci", b"hash", [], created_at=1, expires_at=0))
     machine.auth.services.restore_issuer(TrustedIssuer("ci"))
