@@ -18,6 +18,7 @@ from kvstore.types import calls
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 _NESTED_FORMATS: Final = ("json", "yaml", "dotnet")
+_NESTED_READERS: Final = "each of these that reads JSON, YAML or typed settings"
 
 type Reader = tuple[str, Sequence[bytes]]
 """The name of a client or an instance, and its layers."""
@@ -60,16 +61,22 @@ def _nested_clients(response: t.ConfigReadersResponse) -> list[Reader]:
 
 
 def _nested_instances(response: t.RolloutStatusResponse) -> list[Reader]:
-    # Typed settings and templates report no format, and neither do variables, which do not change.
-    nested = (each for each in response.instances if each.format in ("", *_NESTED_FORMATS))
-    return [(each.display_name, each.prefixes) for each in nested]
+    return [(each.display_name, each.prefixes) for each in response.instances if _is_nested(each)]
+
+
+def _is_nested(report: t.InstanceReport) -> bool:
+    if report.format:
+        return report.format in _NESTED_FORMATS
+    # Variables do not change, and only ``run`` reports a program. Templates do not change either,
+    # but their reports look like those of typed settings.
+    return not report.program
 
 
 def _after_upgrade(subject: str, places: str, readers: str) -> Affected:
     return Affected(
         subject,
         f"A name without a value will stop hiding the section of an earlier layer: {places}. "
-        f"In JSON, YAML and typed settings, that section will reach {readers}.",
+        f"That section will reach {_NESTED_READERS}: {readers}.",
         "To keep hiding it, write null after the name, and apply the file with --force",
     )
 
@@ -78,7 +85,7 @@ def _after_rollback(subject: str, places: str, readers: str) -> Affected:
     return Affected(
         subject,
         f"A name without a value would hide the section of an earlier layer: {places}. "
-        f"In JSON, YAML and typed settings, that section would no longer reach {readers}.",
+        f"That section would no longer reach {_NESTED_READERS}: {readers}.",
         "To keep the section, delete that line, and apply the file with --prune",
     )
 

@@ -3,11 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from kvstore import types as t
 from kvstore.health.models import MemberHealth
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Step
 from kvstore.tools.upgrade.review import review
-from kvstore.types.calls import CONFIG_READERS
+from kvstore.types.calls import CONFIG_READERS, CONFIG_REPORT
 from kvstore.version import KVSTORE_VERSION, PREVIOUS_VERSION
 from tests.rules.changes.site import open_site
 
@@ -52,6 +53,23 @@ def test_document_that_stays_the_same_is_not_listed(site, text, format_name):
     site.rest("GET", f"/v1/config?{LAYERS}&format={format_name}")
     assert findings(site) == []
     assert findings(site, UPGRADED, [Step.ROLLBACK]) == []
+
+
+@pytest.mark.parametrize(("member", "step"), [(MEMBER, Step.PROGRAMS), (UPGRADED, Step.ROLLBACK)])
+def test_instance_that_reads_variables_is_not_listed(site, member, step):
+    def report(name, reload, program="", format_name=""):
+        reporter = t.Reporter([b"base/", b"prod/"], name, "s", format=format_name)
+        request = t.ConfigReportRequest(reporter, 1, ttl=300, reload=reload, program=program)
+        site.client.call(CONFIG_REPORT, request)
+
+    site.rest("PUT", "/v1/config?prefix=prod/&format=yaml", "db:\nport:\n")
+    report("variables", t.RELOAD_RESTART, "hash")
+    assert findings(site, member, [step]) == []
+    report("file", t.RELOAD_RESTART, "hash", "json")
+    report("rest", t.RELOAD_RESTART)
+    report("typed", t.RELOAD_LIVE)
+    [finding] = findings(site, member, [step])
+    assert finding.result.problem.endswith("typed settings: file, rest, typed.")
 
 
 def test_rollback_lists_a_document_once_for_its_readers_and_instances(site):
