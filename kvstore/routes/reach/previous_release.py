@@ -3,10 +3,14 @@
 There, a route without ``allow`` keeps only the consumers and groups of its enclosing route. It
 keeps neither ``allow: anyone``, nor an auth service's check, nor ``targets``. It keeps nothing if
 a rewrite puts its requests outside the enclosing route's scope.
+
+There, a service's name also wins over a route without ``host`` if the name has a dot.
 """
 
 from collections.abc import Iterator
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from kvstore.routes.parsing.route_parser import ANYONE, allow_text
 from kvstore.routes.reach.change import RouteChange
@@ -96,6 +100,39 @@ def _former(prober: Prober, sample: Sample) -> Access | None:
     kept = enclosing.policy.rules
     is_different = rules.exceeds(kept) if kept else not rules.entries <= access.rules.entries
     return access._replace(rules=rules) if is_different else access
+
+
+def taken_services(table: RoutingTable) -> Iterator[tuple[GatewayRoute, list[str]]]:
+    """Yield each route without ``host``, and the services whose calls it starts to take."""
+    known = sorted({*table.services.by_name, *table.routes.by_service})
+    dotted = [name for name in known if "." in name and not table.services.is_tcp_only(name)]
+    prober = Prober(table, dotted)
+    for _, route in sorted(table.routes.by_name.items()):
+        if not _is_hostless(route):
+            continue
+        if services := [name for name in dotted if _takes_calls(prober, route, name)]:
+            yield route, services
+
+
+def _is_hostless(route: GatewayRoute) -> bool:
+    return not (route.conditions.hosts or route.is_by_name)
+
+
+def _takes_calls(prober: Prober, route: GatewayRoute, service: str) -> bool:
+    """Return whether a route takes a request by which a service's name reaches it in 0.14.0."""
+    routes = prober.table.routes
+    host = prober.table.services.hosts_of(service)[0]
+    calls = replace(route.conditions, hosts=(host,))
+    is_callable = not routes.closing_route(service)
+    # A service that cannot be called by name still gets what its own routes match on that host.
+    for other in (route, *filter(_is_hostless, routes.by_service.get(service, ()))):
+        for sample in common_requests(calls, other.conditions, prober.depth):
+            if prober.match(sample) is not route:
+                continue
+            former = routes.find(host, sample.parts, sample.head, called=service)
+            if former is not route and (former or is_callable):
+                return True
+    return False
 
 
 def unprotected_routes(change: RouteChange) -> Iterator[str]:

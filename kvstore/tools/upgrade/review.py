@@ -18,7 +18,10 @@ CHECKS: Final[dict[Step, dict[str, Check]]] = {step: {} for step in Step} | {
         "bare-section": bare_sections.documents_of_readers,
         "undefined-service": undefined_services.readers_without_definitions,
     },
-    Step.GATEWAYS: {"narrower-route": routes.narrower_routes},
+    Step.GATEWAYS: {
+        "narrower-route": routes.narrower_routes,
+        "hostless-route": routes.hostless_routes,
+    },
     Step.ROLLBACK: {
         "bare-section": bare_sections.documents_after_rollback,
         "narrower-route": routes.narrower_routes_after_rollback,

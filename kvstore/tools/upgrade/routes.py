@@ -5,12 +5,13 @@ from collections.abc import Iterator
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.routes.dry_run import apply_fallbacks, build_table, document_errors
 from kvstore.routes.parsing.route_parser import ANYONE, allow_text
-from kvstore.routes.reach.previous_release import Kept, kept_fields, new_fields
+from kvstore.routes.reach.previous_release import Kept, kept_fields, new_fields, taken_services
+from kvstore.routes.services.instances import read_instance
 from kvstore.routes.table.table import RoutingTable
 from kvstore.tools.upgrade.cluster import Cluster
 from kvstore.tools.upgrade.findings import Affected, Result
-from kvstore.types.prefixes import ISSUERS, ROUTES
-from kvstore.util.quoting import escape_text
+from kvstore.types.prefixes import ISSUERS, ROUTES, SERVICES
+from kvstore.util.quoting import escape_text, some_of
 from kvstore.version import PREVIOUS_VERSION
 
 
@@ -45,6 +46,30 @@ def narrower_routes_after_rollback(cluster: Cluster) -> Iterator[Result]:
         problem = f"keeps the {kept.field} of route {source}, but not in {PREVIOUS_VERSION}"
         yield _affected(
             cluster, kept, f"{problem}, where requests for {kept.sample} would {effect}", advice
+        )
+
+
+def hostless_routes(cluster: Cluster) -> Iterator[Result]:
+    """Find the routes without ``host`` that start to take the calls to a name with a dot."""
+    table = _table(cluster)
+    if not table.routes.has_hostless:
+        return
+    registered = cluster.store.items(SERVICES)
+    instances = {it.key_bytes: read_instance(it.key_bytes, it.value) for it in registered}
+    for route, services in taken_services(table.with_instances(instances)):
+        yield Affected(
+            route.name,
+            escape_text(
+                f"Route {route.name} has no host, so it will take the requests for "
+                f"{route.conditions.path.text} whose host is one of these services: "
+                f"{some_of(services)}."
+            ),
+            escape_text(
+                "Make every caller of a service with a dot in its name add the suffix, as in "
+                f"http://{services[0]}.{table.services.suffix}/, and accept this item. "
+                "Or give the route its host"
+            ),
+            cluster.write_command("edit", ROUTES + route.name.encode()),
         )
 
 
