@@ -2,7 +2,8 @@
 
 The target needs each property that the source has in its own layers, or has masked. For an own
 value, such as a log level, any of the target's layers will do. A secret must be the target's own,
-because a promoted or shared default is no substitute for a password.
+because a promoted or shared default is no substitute for a password. If a default that
+the target overrides moves to another folder, the target needs its own value for the new name too.
 
 A member reads the layers that the caller may not, so the outcome is the same for every caller.
 Only the names in the error differ.
@@ -10,8 +11,9 @@ Only the names in the error differ.
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from kvstore import types as t
 from kvstore.changes.errors import conflict, some_keys
 from kvstore.changes.host import Host
 from kvstore.changes.layout import is_secrets_layer
@@ -25,6 +27,11 @@ from kvstore.documents.values import ParseError, parse_document
 from kvstore.errors import ErrorKind, KvError
 from kvstore.util.quoting import counted, escape_bytes
 
+_ALLOW_ADVICE: Final = (
+    ". If the target does not need one, pass --allow-missing NAME, or 'allow_missing' over REST "
+    "and in Python"
+)
+
 type Names = dict[bytes, bytes]
 """A key's name without its prefix, by its ``property_of``."""
 
@@ -37,12 +44,16 @@ class Outcome(NamedTuple):
         withheld: The masked ones for which the source has a real value.
         kept: Those for which the target keeps a real value of its own.
         promoted: All that the target has afterward.
+        replaced: Those that the target loses, unless it gains none.
+        moved: The new names of those that keep their value and their name's last part.
     """
 
     masked: Collection[bytes]
     withheld: Names
     kept: Collection[bytes]
     promoted: Collection[bytes]
+    replaced: Collection[bytes]
+    moved: Names
 
 
 class _Need(NamedTuple):
@@ -54,6 +65,13 @@ class _Need(NamedTuple):
 
 
 type _Needs = dict[bytes, _Need]
+
+
+class _Override(NamedTuple):
+    """One of the target's own values. Its key is empty if the caller may not read it."""
+
+    property: bytes
+    key: bytes
 
 
 class MissingValues:
@@ -76,11 +94,55 @@ class MissingValues:
             problem = self._describe(needs.values())
             error = conflict(ErrorKind.MISSING_VALUES, f"nothing was written: {problem}")
             if not all(each.is_hidden for each in needs.values()):
-                error.advise(
-                    ". If the target does not need one, pass --allow-missing NAME, or "
-                    "'allow_missing' over REST and in Python"
-                )
+                error.advise(_ALLOW_ADVICE)
             raise error
+
+    async def check_overrides(self, outcome: Outcome, allowed: Collection[bytes]) -> list[t.Notice]:
+        """Warn about the target's overrides whose defaults may have been renamed.
+
+        Raises:
+            KvError: A default has moved, and the target does not override its new name.
+        """
+        if not (overrides := await self._overrides(outcome.replaced)):
+            return []
+        renamed = {it: property_of(name) for it, name in outcome.moved.items()}
+        own = await self._overrides(set(renamed.values()))
+        settled = {*(each.property for each in own), *map(property_of, allowed)}
+        unsettled = {it for it, new in renamed.items() if new not in settled}
+        if lost := [each for each in overrides if each.property in unsettled]:
+            names = sorted({outcome.moved[each.property] for each in lost if each.key})
+            problem = (
+                f"nothing was written: {_describe_overrides(lost)} would have no effect, because "
+                f"the default moves to {some_keys(names) if names else 'another folder'}. Copy "
+                "each override to its new name, and delete the old key after the promotion"
+            )
+            error = conflict(ErrorKind.MISSING_VALUES, problem)
+            if names:
+                error.advise(_ALLOW_ADVICE)
+            raise error
+        text = (
+            f"this deletes the default of {_describe_overrides(overrides)}, and adds other keys; "
+            "if that is a rename, move each override to its new name, or delete it"
+        )
+        return [t.Notice.warning(t.NoticeKind.READER, text)]
+
+    async def _overrides(self, properties: Collection[bytes]) -> list[_Override]:
+        """Find the target's own values for some properties."""
+        overrides = []
+        for layer in self._target.own if properties else ():
+            try:
+                names, is_hidden = await self._read(layer)
+            except KvError as error:
+                # The caller may only preview the promotion, or the engine runs in a command.
+                if ErrorKind.PERMISSION_DENIED.matches(error):
+                    continue
+                raise
+            overrides += [
+                _Override(it, b"" if is_hidden else layer + name)
+                for it, name in names.items()
+                if it in properties
+            ]
+        return overrides
 
     async def _needs(self, outcome: Outcome) -> _Needs:
         needs = {it: _Need(name, is_secret=True) for it, name in outcome.withheld.items()}
@@ -130,9 +192,10 @@ class MissingValues:
         Only a caller that may change the target learns anything about those.
         """
         if layer not in self._layers:
-            _, is_hidden = self._layers[layer] = await _read_names(self._host, layer)
+            names, is_hidden = await _read_names(self._host, layer)
             if is_hidden and await self._host.forbidden([self._target.folder]):
                 raise _denied(f"needs write permission on {escape_bytes(self._target.folder)}")
+            self._layers[layer] = names, is_hidden
         return self._layers[layer]
 
     def _describe(self, missing: Collection[_Need]) -> str:
@@ -152,6 +215,14 @@ class MissingValues:
             f"the target has no value for {some_keys(names)}, and secrets and an environment's own "
             f"values are never promoted. Store each {', or '.join(places) or 'in its own layer'}"
         )
+
+
+def _describe_overrides(overrides: Collection[_Override]) -> str:
+    keys = [each.key for each in overrides if each.key]
+    parts = [some_keys(keys)] if keys else []
+    if hidden := len(overrides) - len(keys):
+        parts.append(f"{counted(hidden, 'override')} that you may not read")
+    return " and ".join(parts)
 
 
 def _without(needs: _Needs, present: Collection[bytes], *, is_own: bool) -> _Needs:

@@ -7,6 +7,7 @@ decide only whether the target would lack a value (``missing_values.py``).
 """
 
 from collections.abc import Collection, Iterator, Sequence
+from posixpath import basename
 from typing import NamedTuple
 
 from kvstore import types as t
@@ -100,9 +101,12 @@ async def plan_promotion(host: Host, request: t.ChangeRequest, promote: t.Promot
         untouched |= kept
         result = _compare(source, target, untouched, options)
     outcome = _outcome(source, target, masked, untouched)
-    await MissingValues(host, *environments).check(outcome, promote.allow_missing)
+    missing = MissingValues(host, *environments)
+    await missing.check(outcome, promote.allow_missing)
+    overrides = await missing.check_overrides(outcome, promote.allow_missing)
 
-    result = result._replace(notices=[*_notices(environments, skipped), *result.notices, *fixes])
+    notices = [*_notices(environments, skipped), *result.notices, *fixes, *overrides]
+    result = result._replace(notices=notices)
     plan = Plan.of(prefix, listing.revision, result, target.policies, activity, prune=True)
     return Draft(plan, named=values.keys(), exemptions=of_desired_state(request, plan.changes))
 
@@ -132,11 +136,25 @@ def _outcome(
 ) -> Outcome:
     copied = {name: it for name, it in source.layer.values.items() if name not in untouched}
     stayed = {name: it for name, it in target.layer.values.items() if name in untouched}
+    promoted, before = names_of(copied | stayed), names_of(target.layer.values)
+    replaced = before.keys() - promoted.keys() if promoted.keys() - before.keys() else set()
+    added = {
+        (basename(name), value): name
+        for it, name in promoted.items()
+        if it not in before and (value := copied.get(name)) is not None
+    }
+    moved = {
+        property_of(name): added[basename(name), value]
+        for name, value in target.layer.values.items()
+        if (basename(name), value) in added and property_of(name) in replaced
+    }
     return Outcome(
         masked,
         withheld={it: name for it, name in source.present.items() if it in masked},
         kept=names_of(stayed).keys() & target.present.keys(),
-        promoted=names_of(copied | stayed),
+        promoted=promoted,
+        replaced=replaced,
+        moved=moved,
     )
 
 

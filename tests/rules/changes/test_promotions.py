@@ -453,3 +453,36 @@ def test_hidden_layers_are_not_compared_for_others(site, promote_as, write, read
     with pytest.raises(KvError, match="permission denied") as error:
         promote_as(write, read)
     assert needed in error.value.hint
+
+
+def rename(site, layer):
+    """Move a default in staging that production overrides in a layer."""
+    site.db.put(f"{STAGING}mail/host", "test-mail")
+    site.db.put(f"{PRODUCTION}smtp/host", "test-mail")
+    site.db.put(f"{layer}smtp/host", "prod-mail")
+
+
+@pytest.mark.parametrize("layer", ["config/shop-local/", "secrets/shop/"])
+def test_override_must_follow_its_moved_default(site, layer):
+    rename(site, layer)
+    with pytest.raises(RejectedError, match=f"{layer}smtp/host would have no effect.*mail/host"):
+        site.cli(f"{PROMOTE} --yes")
+    site.cli(f"{PROMOTE} --dry-run --allow-missing mail/host")
+    site.db.put(f"{layer}mail/host", "prod-mail")
+    assert f"deletes the default of {layer}smtp/host" in site.cli(f"{PROMOTE} --yes")
+
+
+def test_deleted_default_of_an_override_is_named_only_beside_added_keys(site):
+    for key in (f"{STAGING}rps", f"{PRODUCTION}rps", f"{PRODUCTION}host", "config/shop-local/host"):
+        site.db.put(key, "1")
+    assert "default" not in site.cli(f"{PROMOTE} --dry-run")
+    site.db.put(f"{STAGING}server", "1")
+    assert "deletes the default of config/shop-local/host" in site.cli(f"{PROMOTE} --yes")
+
+
+def test_pipeline_does_not_learn_the_name_of_a_disconnected_secret(site, promote_as):
+    site.db.put("secrets/shop/api_key", "y")
+    rename(site, "secrets/shop/")
+    with pytest.raises(KvError, match="1 override that you may not read") as error:
+        promote_as(["config/"])
+    assert "/host" not in str(error.value)
