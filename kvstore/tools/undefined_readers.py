@@ -38,12 +38,14 @@ class UndefinedReaders(NamedTuple):
 
     Attributes:
         unknown: The steps for the settings that the list of readers does not record.
+        service: The service that has these layers and lacks only the readers' formats, if any.
     """
 
     layers: tuple[bytes, ...]
     readers: list[ConfigReader]
     command: str
     unknown: list[str]
+    service: str
 
 
 def find_undefined(store: Store, readers: Sequence[ConfigReader]) -> list[UndefinedReaders]:
@@ -92,7 +94,8 @@ def find_undefined(store: Store, readers: Sequence[ConfigReader]) -> list[Undefi
         words += [*("--format", it) for it in sorted({each.format for each in own} - {""})]
         if any(each.format in ("env", "dotenv") for each in own):
             unknown.append("add --env-separator if the URL has env_separator")
-        result += [UndefinedReaders(*each, command(*words), unknown) for each in lists.items()]
+        add = command(*words)
+        result += [UndefinedReaders(*each, add, unknown, defined) for each in lists.items()]
     return result
 
 

@@ -79,14 +79,26 @@ def check_definitions(store: Store, readers: Sequence[ConfigReader]) -> Iterator
     """Give the commands that define the services whose readers writes are not checked for."""
     if not (undefined := find_undefined(store, readers)):
         return
-    documents = [" + ".join(map(escape_bytes, each.layers)) for each in undefined]
+    causes = []
+    if documents := [
+        " + ".join(map(escape_bytes, it.layers)) for it in undefined if not it.service
+    ]:
+        causes.append(
+            f"No service definition covers {some_of(documents)}. Define each one that a service "
+            "reads."
+        )
+    defined = (each for each in undefined if each.service)
+    if formats := {f"{each.service} as {it.format}" for each in defined for it in each.readers}:
+        causes.append(
+            "Clients read a service in a format that its definition does not list: "
+            f"{escape_text(some_of(sorted(formats)))}. Add each format that the service needs."
+        )
     unknown = describe_unknown(chain.from_iterable(each.unknown for each in undefined))
     commands = list(dict.fromkeys(each.command for each in undefined))
     yield warning(
         id="readers-undefined",
         title=f"Writes are not checked for the readers of {counted(len(undefined), 'document')}",
-        advice=f"No service definition covers {some_of(documents)}. Define each one that a service "
-        f"reads.{unknown} To hide a reader that is gone, run "
+        advice=f"{' '.join(causes)}{unknown} To hide a reader that is gone, run "
         "'kvstore readers PREFIX --forget ADDRESS'.",
         command=" && ".join(commands[:SHOWN_MAX]),
         runbook="docs/reference/documents.md#readers",

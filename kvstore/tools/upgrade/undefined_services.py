@@ -23,7 +23,7 @@ def readers_without_definitions(cluster: Cluster) -> Iterator[Result]:
         missing = escape_text(some_of(response.missing_members))
         yield Unchecked("", f"the readers of some members are unknown ({missing})")
     oldest = (time.time() - RECENT_SECONDS) * 1000  # noqa: TID251 - reads have wall clock times
-    for layers, readers, add, unknown in find_undefined(cluster.store, response.readers):
+    for layers, readers, add, unknown, _ in find_undefined(cluster.store, response.readers):
         names = some_of(list(dict.fromkeys(escape_text(each.display_name) for each in readers)))
         yield Affected(
             "+".join(map(escape_bytes, layers)),

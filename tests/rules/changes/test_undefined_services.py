@@ -100,3 +100,14 @@ def test_hosts_share_one_definition(site):
     assert problem.command == f"kvstore {add}"
     site.cli(add)
     assert find_undefined(site.db, readers) == []
+
+
+def test_doctor_names_the_format_that_a_definition_lacks(site):
+    site.cli("service add shop --format yaml")
+    site.cli("put config/shop/port 80")
+    site.rest("GET", "/v1/config?service=shop&format=json")
+    output = " ".join(site.cli("doctor").split())
+    assert "its definition does not list: shop as json." in output
+    assert "No service definition" not in output
+    site.cli("service add shop --format json")
+    assert "service add" not in site.cli("doctor")
