@@ -1,6 +1,7 @@
 """Asks a member what a change does to the documents that services read."""
 
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -91,8 +92,9 @@ async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notic
     deletions = KeyChanges(deletes=change.writes.deletes)
     for layer in await _surprising_layers(change, prefix) if deletions.deletes else ():
         deleted = await deletions.under(change.reader, layer)
-        if keys := [it for it, (old, _) in deleted.items() if not is_folder_marker(it, old or b"")]:
-            names = some_of([escape_bytes(key[len(layer) :]) for key in keys])
+        keys = [it for it, (old, _) in deleted.items() if not is_folder_marker(it, old or b"")]
+        if leaving := await _leaving(change, layer, [key.removeprefix(layer) for key in keys]):
+            names = some_of(list(map(escape_bytes, leaving)))
             yield t.Notice.warning(
                 NoticeKind.DELETED_FILE,
                 f"'kvstore run --dir' delivers {names}: a file leaves with its last key, even if "
@@ -100,6 +102,27 @@ async def _deleted_files(change: Change, prefix: bytes) -> AsyncIterator[t.Notic
                 "stay; to list those afterward, run: "
                 f"{command('kvstore', 'rollout', 'status', layer)}",
             )
+
+
+async def _leaving(change: Change, layer: bytes, names: list[bytes]) -> list[bytes]:
+    """Omit the deleted files that every reader of a layer still gets from another one."""
+    readers = await change.host.readers(layer) if names else ()
+    files = (each for each in readers if each.format == t.FILES_FORMAT and layer in each.prefixes)
+    deletions = KeyChanges(deletes=change.writes.deletes)
+    staying: set[bytes] = set()
+    for index, layers in enumerate(dict.fromkeys(tuple(each.prefixes) for each in files)):
+        supplied: set[bytes] = set()
+        for other in (each for each in layers if each != layer):
+            request = t.RangeRequest(other + min(names), other + max(names) + b"\0", keys_only=True)
+            # A layer that cannot be read leaves the warning in place.
+            with suppress(KvError):
+                stored = (await change.reader.page(request)).kvs
+                deleted = await deletions.under(change.reader, other)
+                supplied |= {it.key.removeprefix(other) for it in stored if it.key not in deleted}
+        staying = staying & supplied if index else supplied
+        if not staying:
+            break
+    return [each for each in names if each not in staying]
 
 
 async def _surprising_layers(change: Change, prefix: bytes) -> Sequence[bytes]:

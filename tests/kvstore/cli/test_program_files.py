@@ -202,3 +202,24 @@ def test_mark_of_a_layer_is_no_file(db, run):
     db.put("app/a", "1")
     report(db, b"app/")
     assert "delivers a: " in run("del", "--prefix", "app/", "--force", "--dry-run")[2]
+
+
+def test_file_that_another_layer_supplies_does_not_leave(db, run):
+    for key in ("app/base/a", "app/local/a", "app/local/b"):
+        db.put(key, "1")
+    report(db, b"app/base/", b"app/local/")
+    assert "delivers b: a file" in run("del", "--prefix", "app/local/", "--dry-run")[2]
+    assert "delivers a: a file" in run("del", "--prefix", "app/", "--dry-run")[2]
+    assert run("del", "app/local/a")[::2] == (0, "")
+
+
+@pytest.mark.parametrize("format_name", ["files", "env", ""])
+def test_override_is_named_once_for_a_definition_and_its_instance(db, run, format_name):
+    assert run("service", "add", "web", "--format", format_name or "yaml")[0] == 0
+    db.put("config/web/a", "x")
+    db.put("config/web-local/a", "y")
+    layers = json.loads(db.get("service-definitions/web").text)["layers"]
+    report(db, *map(str.encode, layers), format_name=format_name)
+    (warning,) = run("put", "config/web/a", "z")[2].splitlines()
+    assert "service web" in warning
+    assert warning.endswith("it is overridden by config/web-local/a")

@@ -31,7 +31,7 @@ from kvstore.shared.runtime.result_cache import ResultCache
 from kvstore.util.quoting import NAMES_MAX, command, counted, some_of
 from kvstore.util.time_slicing import Budget, Sliced
 lazy from kvstore.documents.properties import PROPERTY_OF
-lazy from kvstore.member.rpc.checks.deliberate_overrides import find_deliberate
+lazy from kvstore.member.rpc.checks.deliberate_overrides import Losses, find_deliberate
 lazy from kvstore.member.rpc.checks.overrides import Misfit
 lazy from kvstore.member.rpc.checks.same_type import is_indifferent, keeps_type
 lazy from kvstore.member.rpc.checks.verdicts import LAYOUT, LostValue, Verdict, Verdicts, format_of
@@ -150,7 +150,7 @@ class _ReaderCheck:
         if lost:
             definitions = await readers.definitions(self._writes.request.common_prefix)
             deliberate = await self._access.sliced(partial(find_deliberate, definitions, lost))
-            warnings += filter(None, (self._describe_lost(*each, deliberate) for each in lost))
+            warnings += self._describe_lost(lost, deliberate)
         if others := sum(skipped.values()):
             warnings.append(f"{counted(others, 'other reader')} of these keys may break too")
         misfits = [self._describe_misfit(*each) for each in list(mistyped.items())[:NAMES_MAX]]
@@ -242,9 +242,10 @@ class _ReaderCheck:
     def _subject(self, group: _Group) -> str:
         first = group[0]
         source = " + ".join(map(key_text, self._visibility.reader_layers(first.prefixes)))
-        if first.format == t.FILES_FORMAT:
+        is_one_format = all(each.format == first.format for each in group)
+        if is_one_format and first.format == t.FILES_FORMAT:
             source += " as files"
-        elif first.format:
+        elif is_one_format and first.format:
             source += f" in {first.format} format"
         names = some_of([self._visibility.reader(each).display_name for each in group])
         return f"{names} {'read' if group[1:] else 'reads'} {source}"
@@ -268,19 +269,22 @@ class _ReaderCheck:
         """Each optional layer, followed by all layers of its service. A report names none."""
         return {(it, *each.prefixes) for each in self._writes.readers for it in each.optional}
 
-    def _describe_lost(
-        self, group: _Group, values: Sequence[LostValue], deliberate: Collection[LostValue]
-    ) -> str:
+    def _describe_lost(self, lost: Losses, deliberate: Collection[LostValue]) -> list[str]:
+        """Describe the overrides once for each list of layers, whatever its readers' formats."""
         writes = self._writes
-        # A value that the caller may not read counts as changed, or it could test guesses.
-        changed = (each for each in values if each.is_changed or not writes.may_read(each.key))
-        keys = (writes.shown(each.overriding_key) for each in changed if each not in deliberate)
-        if not (names := list(map(key_text, dict.fromkeys(keys)))):
-            return ""
-        return (
-            f"{self._subject(group)}: a changed value has no effect there, because it is "
-            f"overridden by {some_of(names)}"
-        )
+        readers: dict[tuple[Layers, str], dict[str, t.ConfigReader]] = {}
+        for group, values in lost:
+            # A value that the caller may not read counts as changed, or it could test guesses.
+            changed = (each for each in values if each.is_changed or not writes.may_read(each.key))
+            keys = (writes.shown(each.overriding_key) for each in changed if each not in deliberate)
+            if names := list(map(key_text, dict.fromkeys(keys))):
+                same = readers.setdefault((tuple(group[0].prefixes), some_of(names)), {})
+                same.update((each.display_name, each) for each in group)
+        return [
+            f"{self._subject(list(same.values()))}: a changed value has no effect there, because "
+            f"it is overridden by {overrides}"
+            for (_, overrides), same in readers.items()
+        ]
 
     def _describe_misfit(self, key: bytes, misfit: Misfit) -> str:
         return (
