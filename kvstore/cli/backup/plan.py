@@ -13,6 +13,7 @@ from kvstore.member.backup.seed import with_former_voters
 from kvstore.member.config.server import ServerConfig
 from kvstore.store.apply import StateMachine
 from kvstore.tools.common.retry import print_status
+from kvstore.util.quoting import command
 from wal.disk import OsDisk
 from wal.encryption import Keyring
 
@@ -113,6 +114,7 @@ class AccessPlan:
                 f"{_ACCESS} stay as they are in {self._data_dir}; --restore-access takes the "
                 "source's instead."
             ]
+            notes += map(_newer_team, local.teams_missing_in(source.machine) if local else ())
         if local is not None and not local.is_older_than(source):
             advice = "return, or get their earlier contents back"
             names = source.consumers_changed_in(local)
@@ -155,6 +157,14 @@ class AccessPlan:
                 "rotated later will stop working, and any that was revoked later will work again."
             )
         return notes
+
+
+def _newer_team(prefix: str) -> str:
+    name = prefix.removesuffix(".")
+    return (
+        f"Team {escape_text(name)} is newer than the source. It keeps its masking and quotas, but "
+        f"not its limits; set them afterward with: kvstore team add {command(name)} --upgrade"
+    )
 
 
 def _listed(names: list[str]) -> str:

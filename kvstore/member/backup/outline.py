@@ -22,6 +22,8 @@ from kvstore.store.auth.store import ROOT
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types import KeyValue, Member
 from kvstore.types.prefixes import CONSUMERS
+from kvstore.types.teams import OWNED_FOLDERS
+from kvstore.util.time_slicing import CountedBudget, finish
 from wal.encryption import Keyring
 from wal.interfaces import Disk
 
@@ -92,9 +94,14 @@ class Outline(msgspec.Struct, frozen=True):
     def pass_access_to(self, restored: StateMachine) -> None:
         """Give a restored state these credentials, and the state format that they may need.
 
-        Authentication stays enabled if either state has it enabled.
+        Authentication stays enabled if either state has it enabled. A newer team keeps its role,
+        so it also keeps the policies that mask its secrets and limit its keys.
         """
-        own = self.machine
+        own, budget = self.machine, CountedBudget(1_000)
+        for team in self.teams_missing_in(restored):
+            for prefix in (folder + team.encode() for folder in OWNED_FOLDERS):
+                if (policy := own.policies.get(prefix)) and not restored.policies.get(prefix):
+                    finish(restored.store.change_policy(prefix, policy, 0, budget), budget)
         own.auth.enabled = own.auth.enabled or restored.auth.enabled
         restored.auth = own.auth
         if own.state_format > restored.state_format:
@@ -102,6 +109,10 @@ class Outline(msgspec.Struct, frozen=True):
         # Backups of the replaced cluster are then recognized too.
         for member_id in (*own.roster.members, *own.roster.removed):
             restored.roster.removed.setdefault(member_id, ())
+
+    def teams_missing_in(self, other: StateMachine) -> list[str]:
+        """Return the name prefixes of the teams that another state lacks."""
+        return sorted({*self.machine.auth.teams()} - {*other.auth.teams()})
 
     def consumers_changed_in(self, other: Outline | None) -> list[str]:
         """Return the names of the consumers that ``other`` lacks, or has with other contents."""

@@ -151,7 +151,7 @@ def recover_state(disk: Disk, survivor: Survivor, keys: Keyring = NO_KEYS) -> Ba
 def recover_administration(
     disk: Disk, survivor: Survivor, keys: Keyring, excerpt: Excerpt | None = None
 ) -> StateMachine:
-    """Like ``recover_state``, but only for members, credentials and the keys of any excerpt."""
+    """Like ``recover_state``, but only for members, credentials, policies and any excerpt."""
     start = _start_of(disk, survivor, keys)
     if start.file is None:
         machine = _initial_state(survivor)

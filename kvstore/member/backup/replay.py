@@ -33,8 +33,10 @@ from raft.types import Entry, EntryKind
 
 _BUDGET: Final = CountedBudget(1_000)
 _ADMINISTRATION: Final = frozenset(
-    (Kind.PUBLISH_MEMBER, Kind.CLUSTER_VERSION, Kind.MEMBERSHIP, Kind.DOWNGRADE)
-) | {kind for kind in Kind if kind >= Kind.AUTH_ENABLE}
+    {Kind.PUBLISH_MEMBER, Kind.CLUSTER_VERSION, Kind.MEMBERSHIP, Kind.DOWNGRADE}
+    | {Kind.POLICY_SET, Kind.POLICY_DELETE}
+    | {kind for kind in Kind if kind >= Kind.AUTH_ENABLE}
+)
 _decode_bodies = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
@@ -101,7 +103,7 @@ def check_replay(machine: StateMachine, entries: Iterable[Entry], until: ReplayB
 def replay_administration(
     machine: StateMachine, entries: Iterable[Entry], excerpt: Excerpt | None = None
 ) -> None:
-    """Apply only the commands about members and credentials, which depend on no key or lease.
+    """Apply only the commands about members, credentials and policies, which need no key or lease.
 
     An excerpt gets the writes to its keys. Without the other keys, each must be assumed to succeed.
     """
@@ -110,13 +112,21 @@ def replay_administration(
             continue
         command = decode(entry.data) if entry.kind == EntryKind.COMMAND else None
         if command is not None and command.kind in _ADMINISTRATION:
-            _apply(machine, entry)
+            _apply(machine, _unconditional(entry, command))
             continue
         machine.applied_index = entry.index
         if command is not None and command.kind in RUN_KINDS and excerpt is not None:
             is_run = command.format == RUN_FORMAT
             for write in decode_run(command) if is_run else [decode_body(command)]:
                 _assume(write, excerpt)
+
+
+def _unconditional(entry: Entry, command: Command) -> Entry:
+    """Remove a command's conflict ranges, which cannot be checked without the keys."""
+    if command.conflicts is None:
+        return entry
+    unchecked = msgspec.structs.replace(command, conflicts=None)
+    return _entry_like(entry, msgspec.msgpack.encode(unchecked))
 
 
 def _assume(write: Body | None, excerpt: Excerpt) -> None:

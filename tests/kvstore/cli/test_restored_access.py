@@ -14,6 +14,8 @@ from kvstore.store.apply.new_cluster import enable_initial_auth
 from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.auth.passwords import hash_password
 from kvstore.store.commands import ServiceToken
+from kvstore.tools.teams import team_permissions, team_policies
+from kvstore.util.time_slicing import CountedBudget, finish
 from kvstore.version import CLUSTER_VERSION
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
 from wal.disk import OsDisk
@@ -112,6 +114,22 @@ def test_keys_return_and_revocations_stay(site: Site, command: str) -> None:
     assert "changes the plan" not in plan
     assert site.credentials() == ["root"]
     assert site.state().store.get(b"data") is not None
+
+
+@pytest.mark.parametrize("flags", [(), ("--restore-access",)])
+def test_newer_team_keeps_its_masking_and_quotas_with_its_role(
+    site: Site, flags: tuple[str, ...]
+) -> None:
+    later, budget = revoke(cluster()), CountedBudget(1_000)
+    later.auth.apply(t.AuthRoleAddRequest("team-late"))
+    for permission in team_permissions("late"):
+        later.auth.apply(t.AuthRoleGrantPermissionRequest("team-late", permission))
+    for policy in (*team_policies("late"), t.Policy(b"data", require_rollout=True)):
+        finish(later.store.change_policy(policy.prefix, policy, 0, budget), budget)
+    site.install(later)
+    plan = site.restore(*flags)
+    assert ("kvstore team add late --upgrade" in plan) == (not flags)
+    assert set(site.state().policies) == set(() if flags else team_policies("late"))
 
 
 def test_backups_access_is_restored_on_request(site: Site) -> None:

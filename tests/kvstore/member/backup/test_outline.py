@@ -53,6 +53,20 @@ def test_changes_since_a_backup_are_found(snapshot_count: int) -> None:
     run_scenario(check, 1, size=1, snapshot_count=snapshot_count)
 
 
+def test_policies_since_the_last_snapshot_are_found() -> None:
+    async def check(cluster: Cluster) -> None:
+        host = await upgraded(cluster)
+        await host.call("put", t.PutRequest(b"key"))
+        for prefix in (b"secrets/shop.", b"secrets/gone."):
+            await host.call("policy_set", t.PolicySetRequest(t.Policy(prefix, secret=True)))
+        await host.call("policy_delete", t.PolicyDeleteRequest(b"secrets/gone."))
+        policies = read_outline(host.disk, DATA, NO_KEYS).machine.policies
+        assert list(policies) == list(host.machine.policies)
+        assert policies.is_secret(b"secrets/shop.cart/password")
+
+    run_scenario(check, 1, size=1)
+
+
 def test_cluster_that_formed_again_with_the_same_flags_continues_no_backup() -> None:
     outlines: list[Outline] = []
 
