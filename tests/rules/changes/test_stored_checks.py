@@ -104,7 +104,7 @@ def test_deletion_is_rejected_if_it_cannot_record_the_type(site):
         site.rest("PATCH", f"/v1/config?prefix={SHOP}&steps=none", {"debug": None})
     assert raised.value.kind == "wrong_type"
     site.client.policy_set(t.Policy(LOCAL.encode(), require_rollout=True))
-    with pytest.raises(RejectedError, match="policy requires a rollout; first delete"):
+    with pytest.raises(RejectedError, match=f"first record it .* {LOCAL} --rollout`"):
         site.cli(f"del {SHOP}debug")
     site.cli(f"del {SHOP}debug --force")
 
