@@ -234,6 +234,9 @@ class _Child:
             self.before_stop()
         instance.value = ""
 
+    def log_fatal_signal(self) -> None:
+        """No signal kills this program."""
+
     def finish(self) -> int:
         return 0 if self.is_ending else self.exit_code
 

@@ -49,6 +49,9 @@ class Command:
     def survives(self, _):
         return self.is_running
 
+    def log_fatal_signal(self):
+        """No signal kills this program."""
+
     def finish(self):
         return 0 if self.is_ending else self.exit_code
 

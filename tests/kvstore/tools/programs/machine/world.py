@@ -336,6 +336,9 @@ class Program:
         if kind in ("crash", "bad", "zero"):
             self.exit(0 if kind == "zero" else 1)
 
+    def log_fatal_signal(self) -> None:
+        """No signal kills this program."""
+
     def exit(self, code: int) -> None:
         self.is_running, self.exit_code = False, code
 
