@@ -92,7 +92,7 @@ def decide(change: Change, findings: Sequence[t.Notice], response: t.ChangeRespo
 
 
 def _described(findings: Sequence[t.Notice]) -> list[t.Notice]:
-    """Return the findings with a text. A rename may have resolved those, so then name the keys."""
+    """Return the described findings. A rename may have resolved those, so then name the keys."""
     if described := [each for each in findings if each.text]:
         return described
     keys = some_keys([each.key for each in findings])

@@ -61,7 +61,7 @@ def _renamed(
 
 
 async def _hints_of_puts(host: Host, puts: list[t.PutRequest]) -> list[t.KeyHint]:
-    """Ask a member which types some puts would record. Without an answer, the plan warns."""
+    """Ask a member which types some puts would record. If it cannot, the plan warns."""
     request = t.CheckRequest(puts, masking_only=True)
     try:
         return (await host.send(calls.CHECK, request, idempotent=True)).hints

@@ -40,7 +40,7 @@ def outcome(change: Change, *findings: t.Notice) -> tuple[str, list[str]]:
     return kind, list(map(str, response.notices))
 
 
-def test_findings_without_a_text_reject_a_change_by_their_keys() -> None:
+def test_findings_without_a_description_reject_a_change_by_their_keys() -> None:
     findings = [t.Notice("warning", Kind.UNMASKS_SECRET, "", key) for key in (b"a/pin", b"b/pin")]
     with pytest.raises(KvError, match=r"this applies to a/pin.* b/pin\. Nothing was written"):
         pipeline.decide(change_of(), findings, t.ChangeResponse())
