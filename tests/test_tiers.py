@@ -89,8 +89,7 @@ def test_every_package_has_quick_tests(targets: dict[str, list[str]]) -> None:
     [
         "containers/test_compose.py::test_readme_command",
         "containers/test_compose.py::test_secure_cluster_keeps_its_data",
-        "containers/test_compose.py::test_copied_folder_runs_a_service_in_any_image",
-        "containers/test_archive.py::TestInstalledCluster::",
+        "deployment/test_systemd.py",
         "kubernetes/chart_suite.py::test_upgrade_is_applied",
         "drills/test_drills.py::test_drill[",
         "test_upgrade_can_be_rolled_back_while_clients_write",

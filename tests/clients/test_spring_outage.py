@@ -13,7 +13,7 @@ from tests.e2e.init_site import NAMES, Site
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.support.tools import require_java
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
 SECONDS = 180.0
 

@@ -30,7 +30,7 @@ from tests.support.tools import needs
 
 pytestmark = [
     pytest.mark.e2e,
-    pytest.mark.long,
+    pytest.mark.release,
     pytest.mark.timeout(2400),
     needs("syft", *podman.PROGRAMS),
 ]
@@ -190,7 +190,6 @@ class TestInstalledCluster:
         assert "cannot write to /srv/audit" in done.stdout
         assert "cannot listen on http://127.0.0.1:81" in done.stdout
 
-    @pytest.mark.release
     def test_new_ca_reaches_a_gateway_a_backup_host_and_an_agent(self, cluster: Machines) -> None:
         for block in blocks(DEPLOYMENT, "Run a gateway"):
             cluster.follow(block)
@@ -215,7 +214,6 @@ class TestInstalledCluster:
         token = cluster.run("cat prod/clients/gateway/token").strip()
         wait_http_ok(cluster, 8500, f"/v1/kv/gateway/members/?keys&token={token}", on="n3")
 
-    @pytest.mark.release
     def test_reinstalled_machines_restore_a_backup(self, cluster: Machines) -> None:
         cluster.run("kvstore put kept value; kvstore snapshot save backup.db")
         (installation,) = blocks(RECOVERY, "Reinstalling a machine")
@@ -228,7 +226,6 @@ class TestInstalledCluster:
         assert cluster.run("kvstore get kept").split() == ["kept", "value"]
 
 
-@pytest.mark.release
 def test_cluster_from_a_clone_upgrades_and_rolls_back_under_a_writer(
     engine: podman.Podman, machines: Machines, tmp_path: Path
 ) -> None:

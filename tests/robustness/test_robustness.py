@@ -15,7 +15,7 @@ from tests.chaos.report import say
 from tests.e2e.processes import wait_for
 from tests.support.tools import require_go
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(1200)]
 
 PROFILES = ("etcd", "etcd-put", "etcd-delete", "kubernetes", "kubernetes-churn")
 FEW_FAULTS = ("cut off follower", "kill leader", "add and remove", "kill all")

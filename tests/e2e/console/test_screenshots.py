@@ -8,7 +8,7 @@ from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
 from tests.e2e.console.screenshots import FLAGS, GUIDES, take_screenshots
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
 
 def test_every_screenshot_of_the_guides_is_generated(

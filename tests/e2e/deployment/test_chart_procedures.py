@@ -111,6 +111,7 @@ def test_manual_steps_enable_peer_tls(tmp_path: Path) -> None:
 
 
 @in_namespaces
+@pytest.mark.release
 def test_upgrades_enable_client_tls_and_authentication(tmp_path: Path) -> None:
     deployment = Deployment(tmp_path, DEFAULTS)
     deployment.run("user", "add", "root:forgotten")

@@ -52,7 +52,7 @@ def is_gateway_ready() -> bool:
     return False
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.skipif(
     not all(map(shutil.which, ("nginx", "haproxy"))), reason="needs nginx and haproxy"
 )

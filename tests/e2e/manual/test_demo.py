@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.release]
 
 DEMO = Path(__file__).parents[3] / "examples" / "demo" / "demo.py"
 QUIET_RUN_SECONDS = 40
