@@ -4,7 +4,6 @@ A reader treats a layer without keys as lost, and keeps its last good values. Th
 empty key that equals the layer's prefix, makes the removal take effect instead.
 """
 
-from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,7 +12,7 @@ from kvstore.changes.consequences import KeyChanges
 from kvstore.changes.host import Host
 from kvstore.changes.layout import BASE_LAYER, is_own_layer
 from kvstore.client import prefix_end
-from kvstore.util.prefixes import common_prefix
+from kvstore.util.prefixes import common_prefix, keys_under
 from kvstore.util.quoting import escape_bytes
 lazy from kvstore.documents.required_layers import has_keys
 
@@ -35,7 +34,7 @@ async def emptied_layers(host: Host, writes: KeyChanges, *, retires: bool = Fals
     written = sorted(each.key for each in writes.puts)
     layers: set[bytes] = set()
     for each in await host.readers(common_prefix(deleted)):
-        own = [layer for layer in each.prefixes if layer and _under(deleted, layer)]
+        own = [layer for layer in each.prefixes if layer and keys_under(deleted, [layer])]
         if each.is_layout:
             # The later layers exist only as long as the first one does.
             first = each.prefixes[0]
@@ -113,18 +112,12 @@ async def _keeps_keys(host: Host, writes: KeyChanges, layer: bytes) -> bool:
     return False
 
 
-def _under(sorted_keys: Sequence[bytes], layer: bytes) -> Sequence[bytes]:
-    return sorted_keys[
-        bisect_left(sorted_keys, layer) : bisect_left(sorted_keys, prefix_end(layer))
-    ]
-
-
 async def _is_emptied(
     host: Host, written: Sequence[bytes], layer: bytes, deleted: Sequence[bytes]
 ) -> bool:
     """Return whether some writes remove a property, and leave a layer without keys."""
-    own = set(_under(deleted, layer))
-    if not own or _under(written, layer):
+    own = set(keys_under(deleted, [layer]))
+    if not own or keys_under(written, [layer]):
         return False
     # One more key than those deleted nearly always decides, and values may be large.
     for count in (len(own) + 1, len(own) + MARKERS_MAX):
