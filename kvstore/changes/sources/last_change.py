@@ -14,7 +14,7 @@ from kvstore.documents.type_markers import subject_of
 from kvstore.errors import ErrorKind, KvError
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.types import calls
-from kvstore.util.quoting import escape_bytes, escape_text
+from kvstore.util.quoting import escape_bytes, escape_text, prefix_argument
 
 _REVISION_DIGITS_MAX = 19
 _PAGE_CHANGES = 64
@@ -47,9 +47,18 @@ async def find_last_change(host: Host, name: bytes) -> tuple[int, t.Notice]:
             ErrorKind.SOURCE_NOT_FOUND, f"no change of {escape_bytes(name)} is known{advice}"
         )
 
+    changes = await changes_of(host, last.revision)
+    if all(map(_repeats_version, changes)):
+        # After a retry, the caller means the write before. After a change without effect, none.
+        raise conflict(
+            ErrorKind.AMBIGUOUS_UNDO,
+            f"nothing was undone: {_described(last)} only wrote the same value again. Find the "
+            f"change before it with 'kvstore history {prefix_argument(prefix)}', and use "
+            "'kvstore revert REVISION'",
+        )
     keys = [
         subject_of(each.key)
-        for each in await changes_of(host, last.revision)
+        for each in changes
         if _is_covered(each.key, prefix, is_key=is_key) or not _only_records_type(each)
     ]
     # After a compaction, a later deletion may be unknown.
@@ -79,6 +88,13 @@ async def _latest(host: Host, prefix: bytes, *, is_key: bool) -> t.KeyVersion | 
 
 def _is_covered(key: bytes, prefix: bytes, *, is_key: bool) -> bool:
     return key == prefix if is_key else key.startswith(prefix)
+
+
+def _repeats_version(change: t.KeyChange) -> bool:
+    old, new = change.previous, change.written
+    if old is None or new is None or old.deleted or new.deleted:
+        return False
+    return (old.value, old.lease, old.hint) == (new.value, new.lease, new.hint)
 
 
 def _only_records_type(change: t.KeyChange) -> bool:

@@ -30,6 +30,10 @@ def make_changes(site):
     site.client.txn([], [op.put("a/x", "new"), op.put("b/x", "new")])
     site.cli("put mail/password old --secret")
     db.put("mail/password", "rotated")
+    for value in ("100", "300", "300"):
+        db.put("retried/rps", value)
+    db.put("paired/rps", "100")
+    site.client.txn([], [op.put("paired/rps", "100"), op.put("paired/burst", "5")])
 
 
 LAST = Rule(
@@ -42,6 +46,13 @@ LAST = Rule(
         Done("no slash", "shop", {"shop/port": "80", "shop/host": "db1", "shop/debug": None}),
         Done("one key", "node1", {"node1": "old"}),
         Done("named secret", "mail/password", {"mail/password": "old"}),
+        Done("partly repeated", "paired/", {"paired/rps": "100", "paired/burst": None}),
+        Rejected(
+            "repeated",
+            "retried/",
+            "same value again.*kvstore history retried/",
+            kind="ambiguous_undo",
+        ),
         Rejected(
             "secret",
             "mail/",
