@@ -3,6 +3,7 @@
 import difflib
 import sys
 from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +36,7 @@ from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind
 from kvstore.routes.parsing.document_types import READERS, key_of, name_of
 from kvstore.tools.common.terminal import print_escaped
+from kvstore.tools.gitops.gateway_credentials import credentials_problem
 from kvstore.tools.gitops.gateway_drift import GatewaySource
 from kvstore.tools.gitops.gateway_files import GatewayFiles
 from kvstore.tools.gitops.source_plan import StaleSourceError
@@ -67,7 +69,7 @@ prune_options: Final = option_group(
     ),
 )
 force_option: Final = click.option(
-    "--force", is_flag=True, help="Make the change even if it exposes a service or closes a route."
+    "--force", is_flag=True, help="Make the change even if it exposes a service or denies callers."
 )
 wait_option: Final = click.option(
     "--wait",
@@ -280,7 +282,10 @@ def _without_others_changes(
     drift = source.drift(store, stored, force=force)
     write_lines(*map(str, drift.notices), stream=sys.stderr)
     rest = {key: documents[key] for key in stored if encoded(key) not in drift.fixes}
-    return rest, source.problem(drift)
+    problem = source.problem(drift)
+    if not (problem or force):
+        problem = credentials_problem(stored, rest, partial(source.is_from_git, store))
+    return rest, problem
 
 
 def write(store: Store, documents: Mapping[str, bytes | None]) -> dict[str, int]:

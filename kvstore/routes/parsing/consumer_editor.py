@@ -45,6 +45,11 @@ def new_consumer(groups: Iterable[str] = (), password_hash: str = "") -> str:
     return yaml_text(fields)
 
 
+def added_days(document: str) -> dict[bytes, str]:
+    """Return the day on which ``with_key`` added each key, by its digest."""
+    return {bytes.fromhex(key_hash): day for key_hash, day in _ADDED.findall(document)}
+
+
 def list_keys(document: str, now: datetime) -> list[ListedKey]:
     """Return a document's keys in its order.
 
@@ -52,7 +57,7 @@ def list_keys(document: str, now: datetime) -> list[ListedKey]:
         ConfigError: The document is invalid.
     """
     keys = _parsed(document).keys
-    added = {bytes.fromhex(key_hash): day for key_hash, day in _ADDED.findall(document)}
+    added = added_days(document)
     with reading("x", document.encode(), "the document") as fields:
         return [
             ListedKey(

@@ -61,6 +61,13 @@ class GatewaySource:
         """Say why the documents must not be stored, or return an empty string."""
         return drift.problem(self._keys, self._label)
 
+    def is_from_git(self, store: Store, item: Item) -> bool:
+        """Check whether a stored document was applied from a commit, or copied into one."""
+        if any(each.commit for each in versions_of(store, item.key_bytes, item.revision - 1)):
+            return True
+        history = self._keys.history
+        return bool(history and history.had_value(_name(item.key), item.value))
+
     def _with_history(self, keys: SourceKeys) -> SourceKeys:
         location = Path(os.path.commonpath(self._paths))
         try:

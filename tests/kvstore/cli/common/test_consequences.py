@@ -14,6 +14,7 @@ from kvstore.client import Client, UnreachableError, lowlevel, op
 from kvstore.errors import Code, ErrorKind, KvError
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.member.rpc.credentials.support import key_set
+from tests.support.consumers import api_keys
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -26,10 +27,6 @@ CLOSED = (
 )
 LAST = "service web loses its last available instance: gateways respond to its requests with 503"
 ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
-
-
-def api_keys(*digits):
-    return "keys:\n" + "".join(f"  - sha256: '{str(digit) * 64}'\n" for digit in digits)
 
 
 @pytest.fixture

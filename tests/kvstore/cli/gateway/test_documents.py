@@ -11,7 +11,9 @@ from kvstore.cli.gateway import config
 from kvstore.client.discovery.gateway_status import wait_gateways
 from kvstore.routes.callers.api_keys import digest
 from kvstore.routes.callers.consumer import read_consumer
+from kvstore.routes.parsing.consumer_editor import new_consumer
 from tests.support.batches import without_batches
+from tests.support.consumers import api_keys
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -332,6 +334,50 @@ def test_late_job_undoes_no_newer_commit(run, db, tmp_path, later):
     assert run("gateway", "apply", *options)[0] == 1
     assert run("gateway", "apply", *options, "--force")[0] == 0
     assert b"b.test" in db.get(f"gateway/routes/{later}").value
+
+
+@pytest.mark.parametrize("credential", ["the password", "API key"])
+def test_file_does_not_revoke_what_a_command_added(run, db, tmp_path, credential):
+    (file := tmp_path / "consumers/ada.yaml").parent.mkdir()
+    file.write_text("groups: [staff]\n" + api_keys(1))
+    if credential == "API key":
+        assert run("gateway", "apply", "-f", str(file))[0] == 0
+        assert run("gateway", "consumer", "add-key", "ada")[0] == 0
+    else:
+        db.put("gateway/consumers/ada", new_consumer(password_hash="$2b$04$" + "." * 53))
+    before = db.get("gateway/consumers/ada")
+    assert f"warning: the files lack {credential}" in run("gateway", "diff", "-f", str(file))[2]
+    code, _, err = run("gateway", "apply", "-f", str(file))
+    assert (code, db.get("gateway/consumers/ada")) == (1, before)
+    assert f"nothing was written: the files lack {credential}" in err
+
+    # Both pieces of advice work.
+    lacking, stored = file.read_bytes(), run("gateway", "get", "consumers/ada")[1]
+    file.write_bytes(stored + b"# reviewed\n")
+    assert run("gateway", "apply", "-f", str(file))[:2] == (0, b"consumers/ada changed\n")
+    file.write_bytes(lacking)
+    assert run("gateway", "apply", "-f", str(file), "--force")[0] == 0
+    assert db.get("gateway/consumers/ada").value == lacking
+
+
+def test_file_replaces_its_own_key(run, db, tmp_path):
+    (file := tmp_path / "consumers/ada.yaml").parent.mkdir()
+    for keys in (api_keys(1), api_keys(2)):
+        file.write_text(keys)
+        assert run("gateway", "apply", "-f", str(file))[0] == 0
+    assert db.get("gateway/consumers/ada").value.decode() == api_keys(2)
+
+
+def test_commit_revokes_a_key_that_its_file_had(run, db, tmp_path):
+    (file := tmp_path / "consumers/ada.yaml").parent.mkdir()
+    git(tmp_path, "init")
+    run("gateway", "consumer", "add", "ada")
+    for text in (run("gateway", "get", "consumers/ada")[1], b"groups: []\n"):
+        file.write_bytes(text)
+        git(tmp_path, "add", "consumers")
+        git(tmp_path, "commit", "-m", "Edit ada")
+        assert run("gateway", "apply", "-f", str(tmp_path))[0] == 0
+    assert db.get("gateway/consumers/ada").value == b"groups: []\n"
 
 
 def test_folder_from_a_config_map_is_read_once(run, db, tmp_path):
