@@ -11,6 +11,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.error_map import cause_head
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.errors import error_fields, status_of
+from kvstore.member.console.accounts import read_accounts
 from kvstore.member.console.command_login import CommandLogin
 from kvstore.member.console.consequences import CHECK_SECONDS_MAX, describe
 from kvstore.member.console.convert import Converter
@@ -45,6 +46,7 @@ class Console:
         callers: RequestCallers,
     ) -> None:
         self._is_enabled = settings.is_enabled
+        self._service = service
         self._files = packaged_files()
         self._converter = Converter()
         self._queries = Queries(service)
@@ -77,6 +79,7 @@ class Console:
             web.post(SIGN_IN_PATH + "{issuer:.+}", self._handle_sign_in),
             web.post(CONVERT_PATH + "{action}", self._convert),
             web.post(CHANGE_PATH, self._change),
+            web.post(UI + "/accounts", self._accounts),
             web.post(UI + "/consequences/{action:.*}", self._describe),
             web.get(UI + "/{path:.*}", self._file),
         ]
@@ -148,6 +151,11 @@ class Console:
             # REST's errors have the lines of a document.
             body = msgspec.json.encode(error_fields(error))
             return Whole(HttpResponse(body, None, status_of(error), JSON_HEAD + cause_head(error)))
+
+    async def _accounts(self, request: web.Request) -> web.StreamResponse:
+        caller = self._callers.of(request)
+        self._session.require_user(self._browser(request), caller)
+        return Whole(await read_accounts(await _body(request), self._service, caller))
 
     async def _run(self, name: str, body: bytes, caller: CallContext) -> HttpResponse:
         query = partial(_query, name, body, caller, self._backend)

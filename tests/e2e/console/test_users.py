@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import expect
@@ -10,6 +11,7 @@ from kvstore.client import Client
 from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
+from tests.e2e.console.service_pages import rows_of
 from tests.e2e.console.support import log_in_with_password, press
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -142,3 +144,23 @@ def test_users_roles_and_permissions_can_be_removed(
     press(page, "Delete the user ada", done="Delete")
     expect(page.get_by_text("There are no users.")).to_be_visible()
     assert (client.user_list().users, client.role_list().roles) == ([], [])
+
+
+def test_rows_are_read_with_one_request(open_page: OpenPage, one: Cluster, client: Client) -> None:
+    for name in ("ada", "bob", "eve"):
+        client.role_add(f"{name}-role")
+        client.role_grant_permission(f"{name}-role", PermissionType.READ, f"{name}/", f"{name}0")
+        client.user_add(name, "pw")
+        client.user_grant_role(name, f"{name}-role")
+    page = open_page(one.urls[0], "#/users/")
+    users, roles = (rows_of(page, name) for name in ("Users", "Roles"))
+    expect(users).to_contain_text(["adaada-role", "bobbob-role", "eveeve-role"])
+    expect(roles).to_contain_text(["prefix ada/", "prefix bob/", "prefix eve/"])
+
+    paths: list[str] = []
+    page.on("request", lambda request: paths.append(urlsplit(request.url).path))
+    client.role_delete("eve-role")
+    page.get_by_label("Find").fill("ev")
+    expect(users).to_contain_text(["evenone"])
+    expect(roles).to_contain_text(["eve-roleno permissions"])
+    assert [path for path in paths if re.search("/auth/|/accounts", path)] == ["/ui/accounts"]

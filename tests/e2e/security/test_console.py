@@ -8,10 +8,12 @@ import subprocess
 import sys
 import zipfile
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 import pytest
 
+from kvstore.member.console.accounts import NAMES_MAX
 from kvstore.member.console.paths import FILE_BYTES_MAX
 from tests.e2e.browser import Browser
 from tests.e2e.cluster import Cluster
@@ -184,6 +186,23 @@ def test_file_conversion_requires_a_same_origin_login_and_a_bounded_body(urls: l
             assert browser.send(url, path, "POST", document, page=page).status == 403
         too_large = browser.send(url, path, "POST", "x", Content_Length=str(FILE_BYTES_MAX + 1))
         assert (too_large.status, "too large" in too_large.json["message"]) == (413, True)
+
+
+def test_accounts_are_read_with_the_callers_permissions_up_to_a_limit(urls: list[str]) -> None:
+    browser = Browser()
+
+    def read(url: str, **names: list[str]) -> Any:
+        return browser.send(url, "/ui/accounts", "POST", json.dumps(names))
+
+    assert read(urls[0], users=["ann"]).status == 401
+    browser.log_in(urls[0], "ann", "ann-secret")
+    assert read(urls[0], users=["ann", "root"]).status == 403
+    for url in urls:
+        browser.log_in(url, "root", "root-secret")
+        full = read(url, users=["root"] * NAMES_MAX, roles=["deleted"] * NAMES_MAX).json
+        assert [user["roles"] for user in full["users"]] == [["root"]] * NAMES_MAX
+        assert full["roles"] == [{}] * NAMES_MAX
+    assert read(urls[0], roles=["ann"] * (NAMES_MAX + 1)).status == 400
 
 
 def test_read_only_console_rejects_writes_but_other_clients_can_write(

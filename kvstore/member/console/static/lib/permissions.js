@@ -20,7 +20,16 @@ export async function readUser(name, signal) {
 
 /** Return a role's permissions as {kinds, key, end}. An empty `end` means a single key. */
 export async function readRole(role, signal) {
-  const { perm = [] } = await auth("role/get", { role }, { signal, reads: true });
+  return permissionsOf(await auth("role/get", { role }, { signal, reads: true }));
+}
+
+/** Read the roles of some users and the permissions of some roles in one request; see kvstore/member/console/accounts.py. */
+export async function readAccounts(names, signal) {
+  const { users, roles } = await fetchJson("POST", "/ui/accounts", { json: names, signal, reads: true });
+  return { users: users.map((user) => user.roles ?? []), roles: roles.map(permissionsOf) };
+}
+
+function permissionsOf({ perm = [] }) {
   return perm.map(({ permType = "READ", key = "", range_end: end = "", admin = false }) => ({
     type: admin ? "ADMIN" : permType,
     kinds: KINDS[permType] ?? [],

@@ -4,7 +4,7 @@ import { printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { command, curl } from "../lib/snippets.js";
-import { ROOT, auth, describeRange, kindsOf, readRole, readUser } from "../lib/permissions.js";
+import { ROOT, auth, describeRange, kindsOf, readAccounts, readRole, readUser } from "../lib/permissions.js";
 import { isRoot, session } from "../lib/session.js";
 import { copyAs } from "../parts/copy_as.js";
 import { attempt } from "../parts/notice.js";
@@ -14,7 +14,7 @@ import * as edit from "./users_edit.js";
 
 export const styles = ["parts/table.css", "screens/users.css"];
 
-/** The maximum number of users, and of roles, to show. Each one takes a separate call. */
+/** The maximum number of users, and of roles, to show, which is the limit of one `readAccounts`. */
 const SHOWN = 100;
 
 export async function open(context) {
@@ -80,15 +80,17 @@ async function openAll({ view, route, signal, title, shortcut }) {
     Object.assign(state, { users: userNames, roles: roleNames });
     await show();
   };
+  // Only the latest response is shown, because an earlier one may be for another filter.
+  let latest = null;
   const show = async () => {
     const requested = (names) => names.filter((name) => name.includes(filter.value));
     const [userNames, roleNames] = [requested(state.users), requested(state.roles)];
-    const [userRows, roleRows] = await Promise.all([
-      Promise.all(userNames.slice(0, SHOWN).map(async (name) => userRow(name, await readIfThere(readUser, name, signal), run, state))),
-      Promise.all(roleNames.slice(0, SHOWN).map(async (name) => roleRow(name, await readIfThere(readRole, name, signal), run))),
-    ]);
-    users.show(userRows);
-    roles.show(roleRows);
+    const shown = { users: userNames.slice(0, SHOWN), roles: roleNames.slice(0, SHOWN) };
+    latest = shown;
+    const details = await readAccounts(shown, signal);
+    if (latest !== shown) return;
+    users.show(shown.users.map((name, index) => userRow(name, details.users[index], run, state)));
+    roles.show(shown.roles.map((name, index) => roleRow(name, details.roles[index], run)));
     fill(moreUsers, left(userNames, state.users, "user"));
     fill(moreRoles, left(roleNames, state.roles, "role"));
     if (!may.firstChild) fill(may, permissionChecker({ users: state.users, query: route.query, signal }));
@@ -116,16 +118,6 @@ function snippets() {
     "kvstore: users": command("user list", []),
     "kvstore: roles": command("role list", []),
   };
-}
-
-/** Read a user or role; return an empty list if it was deleted after it was listed. */
-async function readIfThere(read, name, signal) {
-  try {
-    return await read(name, signal);
-  } catch (error) {
-    if (signal.aborted || !["user_not_found", "role_not_found"].includes(error.kind)) throw error;
-    return [];
-  }
 }
 
 function left(requested, all, what) {
