@@ -154,6 +154,23 @@ tests:
     exp_samples:
     - {labels: '{instance="empty"}', value: 1}
 
+- name: The page for a failing service leads to its last change first
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_requests_total{instance="a", service="pay", code="500"}', values: 0+60x10}
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: KvstoreGatewayServiceFails
+    exp_alerts:
+    - exp_labels: {severity: critical, service: pay}
+      exp_annotations:
+        summary: 100% of the requests to pay fail.
+        description: >-
+          First run `kvstore gateway status pay`, which names the service's last change.
+          If the errors began with it, revert it. Otherwise, drain an instance that stands out with
+          `kvstore service leave`, or set `weight: 0` on a failing version's target in the route.
+        runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicefails
+
 - name: A degraded service alerts with its last change through a restart, but a brief failure does not
   interval: 15s
   input_series:
@@ -172,6 +189,6 @@ tests:
       exp_annotations:
         summary: Instances of cart fail their requests. Its last change is revision 1234567.
         description: >-
-          `kvstore gateway status cart` shows the errors of each instance, and the time,
-          author and key of that change. If the change caused the errors, revert it.
+          `kvstore gateway status cart` shows the time, author and key of that change,
+          and any restart or release that may be the cause instead. Undo the one with which the errors began.
         runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicedegraded

@@ -96,9 +96,9 @@ groups:
     annotations:
       summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.service }} fail."
       description: >-
-        The access log has the status, instance and trace ID of each. If one instance stands out,
-        drain it with `kvstore service leave`. If one version does, set `weight: 0` on its target in
-        the route.
+        First run `kvstore gateway status {{ $labels.service }}`, which names the service's last change.
+        If the errors began with it, revert it. Otherwise, drain an instance that stands out with
+        `kvstore service leave`, or set `weight: 0` on a failing version's target in the route.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicefails
 
   # The members' verdict, which `kvstore doctor` and the console show too. The range bridges a restart.
@@ -111,8 +111,8 @@ groups:
         Instances of {{ $labels.service }} fail their requests. Its last change is
         {{ if gt $value 0.0 }}revision {{ $value | printf "%.0f" }}{{ else }}unknown{{ end }}.
       description: >-
-        `kvstore gateway status {{ $labels.service }}` shows the errors of each instance, and the time,
-        author and key of that change. If the change caused the errors, revert it.
+        `kvstore gateway status {{ $labels.service }}` shows the time, author and key of that change,
+        and any restart or release that may be the cause instead. Undo the one with which the errors began.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicedegraded
 
   - alert: KvstoreGatewayInstancesUnstable
