@@ -13,7 +13,7 @@ from kvstore.member.rpc.discovery.gateway_traffic import (
     failed_requests,
     instance_errors,
 )
-from kvstore.member.rpc.discovery.last_change import LastChange, LastChanges
+from kvstore.member.rpc.discovery.last_change import LastChange, LastChanges, describe_changes
 from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.records.rollouts import REPORTS, report_in
 from kvstore.member.rpc.rollouts.routed import RoutedServices, Routing
@@ -73,6 +73,7 @@ class ServiceSummary(msgspec.Struct):
         file_layers: The lists in ``layers`` that an instance reads as files, without merging.
         fails_requests: Whether gateways report that an instance clearly fails its requests.
         last_change: Set if it fails requests.
+        other_change: The write before a release, or a later registration that may be a release.
         traffic: Its recent requests through the gateways, if it had any.
         instance_traffic: The same by instance name, if it alone was requested.
     """
@@ -89,6 +90,7 @@ class ServiceSummary(msgspec.Struct):
     file_layers: list[list[str]] = []
     fails_requests: bool = False
     last_change: LastChange | None = None
+    other_change: LastChange | None = None
     traffic: RecentTraffic | None = None
     instance_traffic: dict[str, RecentTraffic] = {}
 
@@ -284,11 +286,12 @@ class _Tally:
                 continue
             summary, (instances, count) = self._services[name], failed
             routes = self._routing.records.get(summary.service, ())
-            change = yield from changes.find(suspect.layers, routes, suspect.instances, budget)
-            summary.fails_requests, summary.last_change = True, change
+            last, other = yield from changes.find(suspect.layers, routes, suspect.instances, budget)
+            summary.fails_requests = True
+            summary.last_change, summary.other_change = last, other
             self._causes[summary.service] = (
                 f"{counted(instances, 'instance')} failed {count.share:.0%} of "
-                f"{count.requests:,} requests, last change: {change or 'unknown'}"
+                f"{count.requests:,} requests, {describe_changes(last, other)}"
             )
 
     def _add_expiry(self, expiry: Failure) -> None:

@@ -9,7 +9,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.client.discovery.gateway_status import Gateway
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.discovery import last_change
+from kvstore.member.rpc.discovery import releases
 from kvstore.member.rpc.discovery.gateway_traffic import FAILURES_MIN
 from kvstore.types.recent_traffic import TrafficWindow
 from tests.kvstore.member.api.rest_client import RestClient
@@ -57,7 +57,7 @@ async def test_only_enough_failures_degrade_a_service(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
-async def test_last_change_is_a_write_a_deletion_a_route_or_a_release(cluster: Cluster) -> None:
+async def test_last_change_is_a_write_a_deletion_or_a_route(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     rest = RestClient(host)
 
@@ -77,10 +77,94 @@ async def test_last_change_is_a_write_a_deletion_a_route_or_a_release(cluster: C
     await host.put(b"gateway/routes/mail", b"{service: mail, host: mail.test}")
     await host.put(b"services/web/restarted", b"other:80")
     assert await changed_key() == "gateway/routes/www"
-    await asyncio.sleep(5)
-    await host.put(b"services/web/released", b"third:80")
-    with mock.patch.object(last_change, "RESTART_SECONDS", 2):
-        assert await changed_key() == "services/web/released"
+
+
+async def register(host: Host, name: str, version: str = "") -> int:
+    """Stop an instance if it runs, start it, and return the revision of its registration."""
+    key = f"services/web/{name}".encode()
+    await host.delete(key)
+    await host.put(key, msgspec.json.encode({"address": f"{name}:80", "version": version}))
+    return host.machine.store.revision
+
+
+async def break_web(host: Host) -> int:
+    """Store a bad value that fails the requests of instance ``a``, and return its revision."""
+    await report(host, t.Reporter([b"web/"], "a", "1"), service="web/a", ttl=300)
+    await publish(host, errors=FAILING)
+    await host.put(b"web/db", b"bad")
+    return host.machine.store.revision
+
+
+async def suspects(host: Host) -> list[int]:
+    """Return the revisions that the verdict names. Alerts must have the first."""
+    web = await summary(RestClient(host))
+    (health,) = (await host.call("service_health", t.ServiceHealthRequest())).services
+    assert health.last_change == web["last_change"]["revision"]
+    return [web[name]["revision"] for name in ("last_change", "other_change") if web[name]]
+
+
+@scenario(size=1)
+async def test_late_restart_without_a_version_is_named_after_the_change(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await register(host, "a")
+    broken = await break_web(host)
+    assert await suspects(host) == [broken]
+    await asyncio.sleep(200)
+    await report(host, t.Reporter([b"web/"], "a", "2"), service="web/a", ttl=300)
+    await asyncio.sleep(160)
+    restarted = await register(host, "a")
+    assert await suspects(host) == [broken, restarted]
+    reason = (await summary(RestClient(host)))["reason"]
+    assert f"to web/db, then a restart or release: revision {restarted} at " in reason
+
+
+@scenario(size=1)
+async def test_restarts_of_known_versions_are_no_change(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await register(host, "a", "1")
+    await register(host, "canary", "2")
+    broken = await break_web(host)
+    for name, version in (("a", "1"), ("canary", "2"), ("added", "1")):
+        await register(host, name, version)
+        assert await suspects(host) == [broken]
+    for name in ("canary", "added", "a"):
+        await host.delete(f"services/web/{name}".encode())
+    await register(host, "renamed", "1")
+    await publish(host, errors={"services/web/renamed": FAILING[KEY]})
+    assert await suspects(host) == [broken]
+
+
+@scenario(size=1)
+async def test_release_is_named_through_restarts(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await register(host, "a", "1")
+    written = await break_web(host)
+    released = await register(host, "a", "2")
+    for name in ("a", "b"):
+        await register(host, name, "2")
+        assert await suspects(host) == [released, written]
+    reason = (await summary(RestClient(host)))["reason"]
+    assert f"to {KEY} (release of 2), previous change: revision {written} at " in reason
+    await cluster.stop()
+    await cluster.start()
+    await publish(host, errors=FAILING)
+    assert await suspects(host) == [released, written]
+    rolled_back = await register(host, "a", "1")
+    assert await suspects(host) == [rolled_back, written]
+
+
+@scenario(size=1)
+async def test_both_suspects_are_named_without_history(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await register(host, "a", "1")
+    written = await break_web(host)
+    released = await register(host, "a", "2")
+    with mock.patch.object(releases, "RECORDS_MAX", 3):
+        assert await suspects(host) == [released, written]
+    with mock.patch.object(releases, "RECORDS_MAX", 2):
+        assert await suspects(host) == [written, released]
+    await host.call("compact", t.CompactionRequest(released))
+    assert await suspects(host) == [written, released]
 
 
 @scenario(size=1)
