@@ -10,8 +10,8 @@ DOES_IO = {
     "changes.folders": "file_warnings",
     "tools.doctor": "auth_service_checks diagnose document_checks marker_checks probe route_checks",
     "tools.gitops": "apply_watch commits directory export git past "
-    "baseline drift edits file_history gateway_drift gateway_files removed_secrets "
-    "source_plan sources undo work_tree",
+    "baseline drift edits file_history gateway_credentials gateway_drift gateway_files "
+    "removed_secrets source_plan sources undo work_tree",
 }
 
 
