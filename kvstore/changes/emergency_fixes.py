@@ -7,14 +7,22 @@ the value that the fix replaced. Each source adds its own evidence to that rule.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from kvstore import types as t
+from kvstore.changes.reads import LOOKUPS_MAX
+from kvstore.changes.send import Send
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.errors import KvError
+from kvstore.types import calls
 from kvstore.util.quoting import counted, escape_bytes, escape_text
 
 IN_EMERGENCY: Final = "in an emergency"
 
 _EMERGENCY_MARK: Final = "[emergency] "
 """Members put this before the message of an emergency change."""
+_HISTORY_PAGES_MAX: Final = 10
 
 
 class Replaced(NamedTuple):
@@ -58,6 +66,47 @@ def value_of(version: t.KeyVersion) -> bytes | None:
     return None if version.deleted else version.value
 
 
+async def possible_deletions(
+    send: Send, prefix: bytes, keys: Sequence[bytes]
+) -> tuple[Sequence[bytes], int]:
+    """Select the missing keys that a fix may have deleted, and count those that stay unchecked.
+
+    Any key can be deleted in an emergency, whatever its policy. If there are too many to look each
+    one up, the prefix's history shows which are worth it.
+    """
+    if len(keys) <= LOOKUPS_MAX:
+        return keys, 0
+    deleted, is_complete = await _recent_deletions(send, prefix)
+    selected = [key for key in keys if key in deleted]
+    others = [] if is_complete else [key for key in keys if key not in deleted]
+    return selected + others[:LOOKUPS_MAX], len(others[LOOKUPS_MAX:])
+
+
+async def _recent_deletions(send: Send, prefix: bytes) -> tuple[set[bytes], bool]:
+    """Return the keys that fixes have deleted, and whether that covers the whole history."""
+    deleted: set[bytes] = set()
+    request = t.PrefixHistoryRequest(prefix)
+    for _ in range(_HISTORY_PAGES_MAX):
+        try:
+            page = await send(calls.PREFIX_HISTORY, request)
+        except KvError as error:
+            if not is_unknown_call(error):
+                raise
+            return deleted, True  # etcd has no emergencies.
+        for change in page.changes:
+            if change.written and change.written.deleted and is_emergency(change.written):
+                deleted.add(change.key)
+        if not page.next_key:
+            return deleted, True
+        request = replace(request, revision=page.next_revision, from_key=page.next_key)
+    return deleted, False
+
+
+def describe_fix(change: PlannedChange, fix: t.KeyVersion) -> str:
+    """Say who made the fix that a change would undo, and why."""
+    return _describe(change, IN_EMERGENCY, fix)
+
+
 def kept_notice(
     change: PlannedChange, fix: t.KeyVersion, source: str, *, for_console: bool = False
 ) -> t.Notice:
@@ -67,7 +116,7 @@ def kept_notice(
         if for_console
         else f"copy it to {source}, or pass --force to undo it"
     )
-    text = f"keeping an emergency fix: {_describe(change, IN_EMERGENCY, fix)}; {advice}"
+    text = f"keeping an emergency fix: {describe_fix(change, fix)}; {advice}"
     return t.Notice("info", t.NoticeKind.KEPT_FIX, text, change.subject)
 
 

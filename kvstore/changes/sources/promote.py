@@ -14,13 +14,14 @@ from kvstore import types as t
 from kvstore.changes import emergency_fixes
 from kvstore.changes.draft import Draft
 from kvstore.changes.emergency_fixes import IN_EMERGENCY, Replaced, is_emergency, value_of
-from kvstore.changes.errors import conflict, some_keys
+from kvstore.changes.errors import HOW_TO_FORCE, conflict, some_keys
 from kvstore.changes.exemptions import of_desired_state
 from kvstore.changes.host import Host
 from kvstore.changes.layout import secrets_layer
+from kvstore.changes.moved_fixes import describe_lost, find_moved_fixes
 from kvstore.changes.plan import Plan
 from kvstore.changes.policies import Policies
-from kvstore.changes.reads import LOOKUPS_MAX, read_listing, read_versions
+from kvstore.changes.reads import read_listing, read_versions
 from kvstore.changes.rollouts import PrefixActivity
 from kvstore.changes.sources.environments import Environment, find_environments
 from kvstore.changes.sources.missing_values import MissingValues, Names, Outcome, layer_of, names_of
@@ -165,22 +166,27 @@ async def _fix_notices(
     target: _Folder,
     request: t.ChangeRequest,
 ) -> list[t.Notice]:
-    """Report each emergency fix that a change would undo, either as kept or as undone."""
-    changes = [each for each in changes if each.changes_value]
+    """Report each emergency fix that a change would undo, either as kept or as undone.
+
+    Raises:
+        KvError: A rename would undo a fix.
+    """
+    prefix = target.layer.prefix
+    moved, notices = await _follow_renames(host, changes, source, target, request)
+    changes = [each for each in changes if each.changes_value and each.key not in moved]
     fixed = [
         each
         for each in changes
         if isinstance(each.before, t.KeyVersion) and is_emergency(each.before)
     ]
-    # A fix may also have deleted a key that needs a rollout.
-    added = [it for it in changes if it.before is None and target.policies.rollout_policy(it.key)]
-    notices = []
-    for change in (*fixed, *added[:LOOKUPS_MAX]):
+    added = {each.key: each for each in changes if each.before is None}
+    suspects, unchecked = await emergency_fixes.possible_deletions(host.send, prefix, list(added))
+    for change in (*fixed, *(added[key] for key in suspects)):
         versions = await _versions(host, change.key, target.listing)
         if not versions or not is_emergency(fix := versions[-1]):
             continue
         replaced = Replaced.by(fix, versions[:-1])
-        key = source.layer.prefix + change.key.removeprefix(target.layer.prefix)
+        key = source.layer.prefix + change.key.removeprefix(prefix)
         if not request.force and await _is_pending(host, key, source.listing, fix, replaced):
             notices.append(
                 emergency_fixes.kept_notice(
@@ -189,9 +195,33 @@ async def _fix_notices(
             )
         else:
             notices.append(emergency_fixes.undone_notice(change, IN_EMERGENCY, fix))
-    if len(added) > LOOKUPS_MAX:
-        notices.append(emergency_fixes.unchecked_notice(len(added) - LOOKUPS_MAX))
+    if unchecked:
+        notices.append(emergency_fixes.unchecked_notice(unchecked))
     return notices
+
+
+async def _follow_renames(
+    host: Host,
+    changes: Sequence[PlannedChange],
+    source: _Folder,
+    target: _Folder,
+    request: t.ChangeRequest,
+) -> tuple[set[bytes], list[t.Notice]]:
+    """Return the fixed keys that move, and a warning for each fix that is undone on purpose."""
+    prefix = target.layer.prefix
+    moved = await find_moved_fixes(host.send, prefix, changes, source.layer.values)
+    undone = [each for each in moved if not each.is_carried]
+    lost = []
+    for each in () if request.force else undone:
+        key = source.layer.prefix + each.change.key.removeprefix(prefix)
+        # The rename itself deletes the old key, so a deletion there is no adoption.
+        if each.fix.deleted or not await _has_adopted(host, key, source.listing, each.fix):
+            lost.append(each)
+    if lost:
+        problem = f"nothing was written: {describe_lost(lost, escape_bytes(source.layer.prefix))}"
+        raise conflict(ErrorKind.MISSING_VALUES, problem).advise(f". To undo it, {HOW_TO_FORCE}")
+    notices = [emergency_fixes.undone_notice(it.change, IN_EMERGENCY, it.fix) for it in undone]
+    return {each.change.key for each in moved}, notices
 
 
 async def _is_pending(
@@ -202,8 +232,12 @@ async def _is_pending(
     if (None if item is None else item.value) not in replaced.values:
         # Without the replaced value, the revision shows whether the source's predates the fix.
         return replaced.is_compacted and item is not None and item.revision < fix.revision
-    # Adopting the fix, and then returning to the old value, is deliberate.
-    return value_of(fix) not in map(value_of, await _versions(host, key, source, fix.revision))
+    return not await _has_adopted(host, key, source, fix)
+
+
+async def _has_adopted(host: Host, key: bytes, source: Listing, fix: t.KeyVersion) -> bool:
+    """Check whether a key of the source has had a fix's value, so that leaving it is deliberate."""
+    return value_of(fix) in map(value_of, await _versions(host, key, source, fix.revision))
 
 
 async def _versions(host: Host, key: bytes, listing: Listing, after: int = 0) -> list[t.KeyVersion]:

@@ -2,7 +2,8 @@
 
 Only evidence counts. A version is *unseen* if it is not in an export's baseline, is newer than an
 export's stamp, or comes from a commit that a full clone lacks. The plan is then rejected. An
-emergency fix is kept instead, while the source still has the value that the fix replaced.
+emergency fix is kept instead, while the source still has the value that the fix replaced. If a
+rename would undo it, the plan is rejected.
 
 If Git fails, the evidence exists but cannot be read, so that rejects the plan too.
 """
@@ -16,10 +17,12 @@ from kvstore.changes.emergency_fixes import (
     Replaced,
     is_emergency,
     kept_notice,
+    possible_deletions,
     unchecked_notice,
     undone_notice,
     value_of,
 )
+from kvstore.changes.moved_fixes import MovedFix, describe_lost, find_moved_fixes
 from kvstore.changes.plan import Plan
 from kvstore.changes.reads import LOOKUPS_MAX, read_versions
 from kvstore.client import Store
@@ -38,12 +41,14 @@ class Drift(NamedTuple):
         stale_keys: The keys whose versions the source has not seen.
         fixes: The keys whose emergency fixes must be kept.
         is_unknown: Whether Git has failed, so that any change may undo an unseen version.
+        lost_fixes: The emergency fixes that a rename would undo.
     """
 
     notices: Sequence[t.Notice] = ()
     stale_keys: Sequence[bytes] = ()
     fixes: Sequence[bytes] = ()
     is_unknown: bool = False
+    lost_fixes: Sequence[MovedFix] = ()
 
     def problem(self, source: SourceKeys, label: str) -> str:
         """Name the stale keys, and the fix. Return an empty string if the plan may be made."""
@@ -53,6 +58,8 @@ class Drift(NamedTuple):
                 "that (a partial clone needs its remote, or clone without --filter), or pass "
                 "--force to overwrite any later changes"
             )
+        if self.lost_fixes:
+            return f"{describe_lost(self.lost_fixes, label)}, or pass --force to undo it"
         if not self.stale_keys:
             return ""
         # Without --force, an export keeps an edited value, which then stays stale.
@@ -78,13 +85,16 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
     The source's baseline and stamp must be those of the plan's prefix and cluster.
     """
     changes = _undoing_changes(plan, source)
-    added = [each for each in changes if each.before is None]
-    if not (source.history or source.baseline or source.stamp):
-        # Only an emergency can have bypassed such files.
-        added = [each for each in added if plan.policies.rollout_policy(each.key)]
-    histories = {each.key: versions_of(store, each.key) for each in added[:LOOKUPS_MAX]}
-    notices, stale_keys, fixes = [], [], []
-    for change in changes:
+    added = [each.key for each in changes if each.before is None]
+    histories, unchecked = _histories_of_added(store, plan.prefix, added, source)
+    send = store.transport.invoke
+    moved = run(find_moved_fixes(send, plan.prefix, plan.changes, source.values))
+    undone = [each for each in moved if not each.is_carried and not _has_seen_fix(each, source)]
+    lost = [] if force else undone
+    notices = [undone_notice(each.change, IN_EMERGENCY, each.fix) for each in undone if force]
+    settled = {each.change.key for each in (*undone, *(it for it in moved if it.is_carried))}
+    stale_keys, fixes = [], []
+    for change in (each for each in changes if each.key not in settled):
         # The versions of etcd have no number, author or commit.
         before = change.before
         version = before if isinstance(before, t.KeyVersion) and before.version else None
@@ -104,8 +114,8 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
             stale_keys.append(change.subject)
         if when := when or _bypassed(version, source):
             notices.append(undone_notice(change, when, version))
-    if rest := len(added) - len(histories):
-        notices.append(unchecked_notice(rest))
+    if unchecked:
+        notices.append(unchecked_notice(unchecked))
     # An export's baseline is evidence of its own.
     is_unknown = bool(changes and source.history_error and not source.baseline)
     if is_unknown and force:
@@ -113,8 +123,37 @@ def find_drift(store: Store, plan: Plan, source: SourceKeys, *, force: bool) -> 
         notices.append(t.Notice.warning(t.NoticeKind.UNCHECKED, text))
     unique = {each.text: each for each in notices}.values()
     return Drift(
-        [*unique], [*dict.fromkeys(stale_keys)], [*dict.fromkeys(fixes)], is_unknown and not force
+        [*unique],
+        [*dict.fromkeys(stale_keys)],
+        [*dict.fromkeys(fixes)],
+        is_unknown and not force,
+        lost,
     )
+
+
+def _histories_of_added(
+    store: Store, prefix: bytes, added: Sequence[bytes], source: SourceKeys
+) -> tuple[dict[bytes, list[t.KeyVersion]], int]:
+    """Read the versions of the added keys that someone may have deleted, and count the others."""
+    keys, unchecked = run(possible_deletions(store.transport.invoke, prefix, added))
+    if source.history or source.baseline or source.stamp:
+        # These sources must not undo an ordinary deletion either.
+        keys = [*dict.fromkeys([*keys, *added[:LOOKUPS_MAX]])]
+        unchecked = len(added) - len(keys)
+    return {key: versions_of(store, key) for key in keys}, unchecked
+
+
+def _has_seen_fix(moved: MovedFix, source: SourceKeys) -> bool:
+    """Check whether the source had a fix before the rename, so that undoing it is deliberate."""
+    if source.stamp and source.stamp.has_seen(moved.fix):
+        return True
+    if source.baseline and source.baseline.has_seen(moved.change):
+        return True
+    # The rename itself removes the old file, so a removal in Git is no adoption.
+    if source.history is None or moved.fix.deleted:
+        return False
+    name = moved.change.key.removeprefix(source.prefix)
+    return _has_adopted(source.history, name, moved.fix, moved.replaced)
 
 
 def _undoing_changes(plan: Plan, source: SourceKeys) -> list[PlannedChange]:
@@ -155,10 +194,19 @@ def _is_pending_fix(
         is_newer = history.had_value(name, change.value, since_seconds=since_seconds)
         if is_newer or not history.had_value(name, change.value):
             return False
-    # A commit that adopted the fix, and another that reverts it, are deliberate.
+    return not _has_adopted(history, name, fix, replaced)
+
+
+def _has_adopted(
+    history: SourceHistory, name: bytes, fix: t.KeyVersion, replaced: Replaced
+) -> bool:
+    """Check whether a commit has adopted a fix, so that another that reverts it is deliberate."""
     after_commit = replaced.oldest.commit.removesuffix(DIRTY)
-    return not history.has_commit(fix.commit) and not history.had_value(
-        name, value_of(fix), after_commit=after_commit, since_seconds=since_seconds
+    return bool(
+        history.has_commit(fix.commit)
+        or history.had_value(
+            name, value_of(fix), after_commit=after_commit, since_seconds=fix.time // 1000
+        )
     )
 
 

@@ -81,6 +81,7 @@ def test_checkout_wins_but_names_changes_outside_git(run, db, folder, monkeypatc
             f"warning: {warning}, and this plan undoes that\n"
         )
     monkeypatch.setattr(drift, "LOOKUPS_MAX", 0)
+    monkeypatch.setattr("kvstore.changes.emergency_fixes.LOOKUPS_MAX", 0)
     commit(folder, {"new": "1"})
     assert (
         "whether someone deleted 1 more added key"
@@ -363,6 +364,22 @@ def test_git_keeps_an_emergency_fix_after_a_compaction(db, first, monkeypatch):
     Client.of(db.transport).compact(db.put("other", "1"))
     assert (first.apply(mode="two", rps=200)[0], stored(db)) == (0, {"mode": "two", "rps": "5"})
     assert (first.apply(mode="two", rps=100)[0], stored(db)["rps"]) == (0, "100")
+
+
+@pytest.mark.parametrize("first", ["folder"], indirect=True)
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_renamed_folder_undoes_only_a_fix_that_git_has_had(db, first, is_adopted):
+    commit(first.top, {"app/mail/port": "25"})
+    assert first.apply()[0] == 0
+    fix(db, "2525", key="app/mail/port")
+    if is_adopted:
+        commit(first.top, {"app/mail/port": "2525"})
+    git(first.top, "mv", "app/mail", "app/email")
+    commit(first.top, {"app/email/port": "25"})
+    code, err = first.apply()
+    assert (code == 0) == is_adopted, err
+    assert ("move to app/email/port" in err) != is_adopted
+    assert stored(db).get("email/port") == ("25" if is_adopted else None)
 
 
 def test_new_value_replaces_an_emergency_fix(db, first):

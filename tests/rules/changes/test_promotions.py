@@ -301,7 +301,8 @@ def test_emergency_fixes(row, site):
 
 
 def test_plan_reports_the_added_keys_whose_history_it_does_not_read(site, monkeypatch):
-    monkeypatch.setattr("kvstore.changes.sources.promote.LOOKUPS_MAX", 1)
+    monkeypatch.setattr("kvstore.changes.emergency_fixes.LOOKUPS_MAX", 1)
+    monkeypatch.setattr("kvstore.changes.emergency_fixes._HISTORY_PAGES_MAX", 0)
     site.db.apply(STAGING, {"a": 1, "b": 2, "c": 3})
     site.db.put(f"{PRODUCTION}a", "1")
     site.client.policy_set(t.Policy(PRODUCTION.encode(), require_rollout=True))
