@@ -25,6 +25,7 @@ from kvstore.changes.tags import state_tag
 from kvstore.documents.editing.stored import ShapeError
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.variable_advice import EXPAND, KEEP_CASE
 from kvstore.errors import Code, ConfigError, ErrorKind
 from kvstore.types import NoticeKind, calls
 from kvstore.util.private_keys import LABEL_END
@@ -57,6 +58,7 @@ async def _attempt(
     if request.planned:
         draft = _as_planned(host, draft, request, response)
     draft = await _with_marks(host, request, draft)
+    draft = await _without_followed_advice(host, draft)
     _describe(draft, request, response)
     response.notices[:0] = undone
     change = await _check(host, request, draft, response)
@@ -121,6 +123,21 @@ async def _with_marks(host: Host, request: t.ChangeRequest, draft: Draft) -> Dra
     notices = [*plan.notices, *map(mark_notice, layers)]
     guards = draft.guards and [*draft.guards, *(each.condition() for each in marks)]
     return draft._replace(plan=plan._replace(changes=changes, notices=notices), guards=guards)
+
+
+async def _without_followed_advice(host: Host, draft: Draft) -> Draft:
+    """Omit the advice to use an option that every service which reads the prefix already has."""
+    plan = draft.plan
+    if not any(each.text.startswith((EXPAND, KEEP_CASE)) for each in plan.notices):
+        return draft
+    services = [each for each in await host.readers(plan.prefix) if each.service]
+    followed = []
+    if services and all(each.expand for each in services):
+        followed.append(EXPAND)
+    if services and all(each.keep_case for each in services):
+        followed.append(KEEP_CASE)
+    notices = [each for each in plan.notices if not each.text.startswith(tuple(followed))]
+    return draft._replace(plan=plan._replace(notices=notices))
 
 
 def _describe(draft: Draft, request: t.ChangeRequest, response: t.ChangeResponse) -> None:

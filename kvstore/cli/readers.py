@@ -109,7 +109,16 @@ def _to_object(reader: t.ConfigReader) -> dict[str, object]:
     """Convert a reader to the REST API's fields."""
     fields = msgspec.structs.asdict(reader)
     fields["prefixes"] = [prefix.decode() for prefix in reader.prefixes]
-    for name in ("time", "is_instance", "service", "optional", "env_separator", "is_layout"):
+    for name in (
+        "time",
+        "is_instance",
+        "service",
+        "optional",
+        "env_separator",
+        "is_layout",
+        "keep_case",
+        "expand",
+    ):
         del fields[name]
     fields["last_read"] = timestamp(reader.time) if reader.time else None
     return fields

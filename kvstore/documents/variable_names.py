@@ -36,6 +36,8 @@ SEPARATOR: Final = "_"
 NESTED_SEPARATOR: Final = "__"
 """Separates the levels of a name for .NET and pydantic-settings."""
 SEPARATORS: Final = (SEPARATOR, NESTED_SEPARATOR)
+OPENING: Final = b"${"
+"""Begins a reference to another variable (``references.py``)."""
 
 _LEVEL: Final = re.compile(rb"[/.:]")
 _PROTECTED: Final = re.compile("|".join(map(fnmatch.translate, " ".join(PROTECTED).split())))

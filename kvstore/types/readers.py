@@ -27,6 +27,8 @@ class ConfigReader(Record):
         optional: The layers that a service's definition allows to be empty.
         env_separator: The separator in a service's definition, if its format has variables.
         is_layout: Whether its layers only follow from their names, and have no known format.
+        keep_case: Whether a service's definition keeps the case of the variables of ``run``.
+        expand: Whether it replaces each ``${NAME}`` in them.
     """
 
     user: str = ""
@@ -42,6 +44,8 @@ class ConfigReader(Record):
     optional: list[bytes] = []
     env_separator: str = ""
     is_layout: bool = False
+    keep_case: bool = False
+    expand: bool = False
 
     @property
     def display_name(self) -> str:

@@ -12,6 +12,7 @@ from dotenv.parser import parse_stream
 from kvstore.documents.output import encode_document
 from kvstore.documents.parsing.nested import Entry, FormatError, Scalar, Table, utf8
 from kvstore.documents.parsing.profiles import FileDocument
+from kvstore.documents.variable_advice import EXPAND, KEEP_CASE
 from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
 from kvstore.documents.whole_file import KEEP_UNCHANGED
 from kvstore.util.quoting import escape_text, some_of
@@ -65,10 +66,12 @@ def read_env(text: str, warn: Callable[[str], None], *, is_shell: bool) -> Table
 def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
     """Yield why a variable will not read back as written, with ``{}`` in place of its name."""
     quote = written[0] if written.startswith(("'", '"')) else ""
-    if _VARIABLE.search(value) or (quote != "'" and _BARE_VARIABLE.search(value)):
+    if _VARIABLE.search(value):
+        yield EXPAND + "{}"
+    if quote != "'" and _BARE_VARIABLE.search(value):
         yield (
-            "$NAME and ${{NAME}} are stored as written, not expanded, in {}; "
-            "'kvstore run --expand' fills in ${{NAME}}"
+            "$NAME is stored as written, not expanded, in {}; "
+            "'kvstore run --expand' fills in only ${{NAME}}"
         )
     if not written.startswith(quote + value + quote):
         yield "backslashes in quotes are read as escapes in {}: to keep them, double each one"
@@ -81,7 +84,7 @@ def _env_warnings(name: str, value: str, written: str) -> Iterator[str]:
     elif not is_variable_name(variable):
         yield "a variable's name must be ASCII and cannot start with a digit: rename {}"
     elif variable != name and is_variable_name(name):
-        yield "variables read back in upper case: use 'kvstore run --keep-case', or rename {}"
+        yield KEEP_CASE + "{}"
     elif variable != name:
         yield "variables read back in upper case, with _ for punctuation: rename {}"
     try:

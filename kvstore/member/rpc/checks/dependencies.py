@@ -9,7 +9,8 @@ another layer of a reader, a definition    only the readers of that key are chec
 
 In a layer, a key with an unrelated name has no effect, unless a reader of that layer has a schema.
 A scalar that is replaced by one of its type matters only under some schemas, and for a second
-spelling. The reports of instances are never guarded.
+spelling. In the layers of a service with ``expand``, every key and value matters. The reports of
+instances are never guarded.
 """
 
 import re
@@ -157,26 +158,31 @@ class Dependencies:
         return min(kept, key=lambda each: bool(each.lease)).key if kept else b""
 
     def _add_each_layer(self, whole: set[bytes], budget: Budget) -> Sliced[set[bytes]]:
-        """Return the layers, and add those that are read with a schema to ``whole``."""
+        """Return the layers, and add those read with a schema or ``expand`` to ``whole``."""
         backend = self._access.backend
         layers = named_layers(self._keys)
         lists = [tuple(layers)]
+        expanded: set[bytes] = set()
         for reader in self._readers:
             if budget.spent():
                 yield
             if any(map(self._is_changed, reader.prefixes)):
                 layers.update(reader.prefixes)
                 lists.append(tuple(reader.prefixes))
+                if reader.expand:
+                    expanded.update(reader.prefixes)
         described: set[bytes] = set()
         for layer in sorted(layers):
             if budget.spent():
                 yield
             footprint = self._changed if self._is_changed(layer) else self._others
-            footprint.add_prefix(detail_of(backend, layer), layer)
+            footprint.add_prefix(
+                Detail.VALUES if layer in expanded else detail_of(backend, layer), layer
+            )
             policies = policies_of(backend, (layer,), None) if backend.machine.policies else ()
             if any(each.schema for each in policies):
                 described.add(layer)
-        whole.update(*(each for each in lists if not described.isdisjoint(each)))
+        whole.update(expanded, *(each for each in lists if not described.isdisjoint(each)))
         return layers
 
     async def _recheck(self, own: Footprint, names: RelatedNames, keys: list[bytes]) -> bool:
@@ -208,4 +214,5 @@ def _readers_of(
 
 
 def _selection(reader: t.ConfigReader) -> object:
-    return reader.format, reader.env_separator, tuple(reader.prefixes), tuple(reader.optional)
+    variables = reader.env_separator, reader.keep_case, reader.expand
+    return reader.format, variables, tuple(reader.prefixes), tuple(reader.optional)

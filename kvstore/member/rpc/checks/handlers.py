@@ -11,6 +11,7 @@ from kvstore import types as t
 from kvstore.changes.checks.table import REJECTING_KINDS
 from kvstore.documents.hints import BOOLEANS
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.rpc.checks.broken_references import find_broken_references
 from kvstore.member.rpc.checks.changed_layers import ChangedLayers
 from kvstore.member.rpc.checks.deleted_secrets import find_deleted_secrets
 from kvstore.member.rpc.checks.gate import Gate
@@ -88,6 +89,7 @@ class CheckHandlers:
         self._building = (
             MemberCheck(types.run, types.applies_to_put, types.applies_to_deletion),
             MemberCheck(self._readers.run, in_layers.applies_to_put, in_layers.applies_to_deletion),
+            MemberCheck(partial(find_broken_references, access, documents, readers)),
         )
         """If these miss the deadline, the response is unfinished."""
         self._quick = (

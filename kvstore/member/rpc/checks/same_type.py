@@ -15,6 +15,7 @@ from kvstore.documents.layers import EXTENSIONS, is_unquoted, type_warning
 from kvstore.documents.lookalikes import apparent_type
 from kvstore.documents.placeholders import is_placeholder
 from kvstore.documents.properties import PROPERTY_OF
+from kvstore.documents.variable_names import OPENING
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.checks.stored_files import StoredFiles
 from kvstore.member.rpc.prefix_reads import policies_of
@@ -54,9 +55,12 @@ def may_lose_type(stored: bytes, value: bytes) -> bool:
 
 
 def is_plain_update(key: bytes, stored: bytes, value: bytes) -> bool:
-    """Check whether a put replaces plain text that every format can hold, and keeps its type."""
+    """Check whether a put replaces plain text that every format can hold, and keeps its type.
+
+    A value with a reference is not plain, because a service may expand it.
+    """
     is_plain = all(_is_plain(each.removesuffix(b"\n")) for each in (stored, value))
-    if not is_plain or is_placeholder(stored):
+    if not is_plain or is_placeholder(stored) or OPENING in value:
         return False
     return not (may_lose_type(stored, value) or _has_extension(key))
 

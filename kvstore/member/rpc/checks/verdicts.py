@@ -91,7 +91,7 @@ class Verdicts:
                 raise
             return Verdict(error.message, was_served=False)
         before = await self._changed.before(layers)
-        emptied = [each for each in _empty_layers(after) if each not in _empty_layers(before)]
+        emptied = emptied_layers(before, after)
         verdict = Verdict(emptied=emptied)
         if format_name in _TYPED_FORMATS:
             mistyped = await self._mistyped(before, after)
@@ -177,6 +177,11 @@ class Verdicts:
 
 def _is_document(format_name: str) -> bool:
     return format_name not in ("", t.FILES_FORMAT)
+
+
+def emptied_layers(before: Values, after: Values) -> list[bytes]:
+    """Return the layers that lose all their keys."""
+    return [each for each in _empty_layers(after) if each not in _empty_layers(before)]
 
 
 def _empty_layers(values: Values) -> list[bytes]:

@@ -187,6 +187,8 @@ def _readers_of(name: str, definition: Definition, host: str) -> list[t.ConfigRe
             service=name,
             optional=optional,
             env_separator=definition.separator_of(format_name),
+            keep_case=definition.keep_case,
+            expand=definition.expand,
         )
         for format_name in definition.formats
     ]
