@@ -219,7 +219,7 @@ async def _follow_renames(
             lost.append(each)
     if lost:
         problem = f"nothing was written: {describe_lost(lost, escape_bytes(source.layer.prefix))}"
-        raise conflict(ErrorKind.MISSING_VALUES, problem).advise(f". To undo it, {HOW_TO_FORCE}")
+        raise conflict(ErrorKind.UNDOES_FIX, problem).advise(f". To undo it, {HOW_TO_FORCE}")
     notices = [emergency_fixes.undone_notice(it.change, IN_EMERGENCY, it.fix) for it in undone]
     return {each.change.key for each in moved}, notices
 

@@ -149,4 +149,4 @@ def test_rollouts_and_rest_have_the_same_outcome(site, deliver):
             deliver({"email": MAIL}, "--detach", way=way)
     with pytest.raises(RejectedError, match=r"409: .*emergency") as error:
         site.rest("POST", f"/v1/promote/{PRODUCTION}?from={STAGING}")
-    assert error.value.kind == "missing_values"
+    assert error.value.kind == "undoes_fix"
