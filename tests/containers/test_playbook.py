@@ -76,7 +76,7 @@ url = f"{member.url}/v1/config?prefix=base/&prefix=own/&format=json"
 urllib.request.urlopen(urllib.request.Request(url, headers=headers), context=member.context)
 """
 TRAFFIC: Final = """
-import os, threading, urllib.error, urllib.request, kvstore
+import os, sys, threading, urllib.error, urllib.request, kvstore
 
 def call(host):
     try:
@@ -90,7 +90,7 @@ with kvstore.connect(timeout=120) as db:
     count = 0
     while not os.path.exists("stop"):
         db.put(f"written/{count}", "value")
-        assert (call("10.0.0.3") or call("10.0.0.4")) == 200
+        assert (call(sys.argv[1]) or call(sys.argv[2])) == 200
         count += 1
         threading.Event().wait(0.2)
 print(count)
@@ -133,7 +133,7 @@ def temporarily(operator: Operator, change: str, undo: str, on: str = "n9") -> I
 
 
 @contextmanager
-def traffic(operator: Operator) -> Iterator[None]:
+def traffic(operator: Operator, *gateways: str) -> Iterator[None]:
     """Write keys and call a service through two gateways, and check that no request is lost."""
     machines = operator.machines
     machines.run(
@@ -141,12 +141,11 @@ def traffic(operator: Operator) -> Iterator[None]:
         "kvstore service register --name web --address 10.0.0.9:9000 --when-ready "
         "-- python3 -m http.server 9000 >web.log 2>&1 & echo $! >web"
     )
-    for host in ("10.0.0.3", "10.0.0.4"):
+    for host in gateways:
         request = f"import urllib.request as r; r.urlopen('http://{host}:8080/web/inventory')"
         machines.wait(f"python3 -c {shlex.quote(request)} 2>/dev/null")
-    machines.run(
-        f"KVSTORE_CONFIG=prod/admin.yaml {PYTHON} -c {shlex.quote(TRAFFIC)} >count 2>errors &"
-    )
+    program = shlex.join((TRAFFIC, *gateways))
+    machines.run(f"KVSTORE_CONFIG=prod/admin.yaml {PYTHON} -c {program} >count 2>errors &")
     yield
     assert "Traceback" not in machines.run("touch stop; cat errors")
     machines.wait("cat errors; test -s count")
@@ -521,7 +520,7 @@ class TestEncryptedCluster:
         previous = operator.installed_release("n1")
         units = [(name, "kvstore") for name in MEMBERS]
         units += [(name, "kvstore-gateway") for name in GATEWAYS] + [("n1", "kvstore-backup")]
-        with traffic(operator):
+        with traffic(operator, "10.0.0.3", "10.0.0.4"):
             # A finding of doctor does not block the upgrade.
             operator.kvstore("init renew prod prod/n2 --days 1")
             operator.kvstore("move-leader n1")
@@ -699,14 +698,14 @@ class TestTakeover:
         machines.run("ls /var/lib/kvstore-backup/*.backup", on="n1")
         assert_no_temporary_files(operator)
 
-    def test_rollback_includes_the_gateway(self, operator: Operator) -> None:
-        operator.type(r"printf '[kvstore_gateways]\nn3\n' >>inventory")
+    def test_rollback_and_second_upgrade_lose_no_request(self, operator: Operator) -> None:
+        options = "kvstore_gateway_options=--listen=0.0.0.0:8080"
+        operator.type(rf"printf '[kvstore_gateways]\nn2\nn3\n[all:vars]\n{options}\n' >>inventory")
         operator.play()
-        operator.type(*ROLLBACK[:2])
-        for name, unit in self.UNITS:
-            assert operator.running_release(name, unit).startswith(PREVIOUS_VERSION)
-
-    def test_upgrade_is_repeated_after_a_rollback(self, operator: Operator) -> None:
-        operator.play()
+        with traffic(operator, "10.0.0.2", "10.0.0.3"):
+            operator.type(*ROLLBACK[:2])
+            for name, unit in self.UNITS:
+                assert operator.running_release(name, unit).startswith(PREVIOUS_VERSION)
+            operator.play()
         assert {operator.running_release(*unit)[-14:] for unit in self.UNITS} == {"29990101000000"}
         assert changes(operator.play()) == 0
