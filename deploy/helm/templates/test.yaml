@@ -9,6 +9,8 @@ containers:
     command: [sh, -ec]
     args:
       - |
+        # After a pod has started, the cluster's DNS may deny its name for another 30 seconds.
+        timeout 45 sh -c 'while kvstore endpoint health --cluster 2>&1 | grep -q "does not resolve"; do sleep 2; done' || true
         kvstore endpoint health --cluster
         # The last column is true for a learner.
         voters=$(kvstore member list --consistency=l | grep -c 'false$')
