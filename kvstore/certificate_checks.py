@@ -10,6 +10,9 @@ from typing import Final
 ROUNDS_MAX: Final = 8
 """TLS 1.2 takes two round trips."""
 
+_SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108 - the files get random names and mode 0600
+"""Writable even in a container whose root file system is read-only."""
+
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None = None) -> None:
     """Connect two contexts in memory.
@@ -72,8 +75,9 @@ def _copy(data: bytes, files: ExitStack) -> str:
         memory.write(data)
         memory.flush()
         return f"/proc/self/fd/{memory.fileno()}"
+    folder = _SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None
     # Windows cannot open a temporary file a second time, so it is closed first.
-    file = files.enter_context(tempfile.NamedTemporaryFile(delete_on_close=False))  # noqa: SIM115 - on the stack
+    file = files.enter_context(tempfile.NamedTemporaryFile(dir=folder, delete_on_close=False))  # noqa: SIM115 - on the stack
     file.write(data)
     file.close()
     return file.name

@@ -71,6 +71,18 @@ def test_previous_version_is_kept_without_memfd(
     assert served_name(tls.context(), "b.test") == "old"
 
 
+@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="only Linux has this folder")
+def test_renewal_works_with_a_read_only_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    authority = Authority(tmp_path)
+    tls = _serve(authority)
+    authority.pair("a.test", "new", ["a.test"])
+    assert served_name(tls.context(), "a.test") == "new"
+
+
 def test_certificate_that_became_unused_blocks_nothing(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = _serve(authority)
