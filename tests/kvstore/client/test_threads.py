@@ -74,6 +74,7 @@ def test_pool_is_bounded_and_a_timed_out_waiter_sends_nothing(script, http_respo
         (place,) = client.transport.endpoints
         with place.borrow(1), place.borrow(1), pytest.raises(KvError, match="all 2 connections"):
             client.put("k", "v")
+        monkeypatch.setattr(client.transport, "timeout_seconds", 60)
         client.put("k", "v")
     assert len(script.requests) == 1
 
