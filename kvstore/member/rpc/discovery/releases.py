@@ -1,4 +1,4 @@
-"""Tells a service's releases from its restarts, by the versions in its stored registrations.
+"""Distinguishes a service's releases from its restarts, by the versions in its registrations.
 
 A registration starts a version unless it repeats the version of a registered instance, of the same
 instance's previous registration, or of the service's previous registration. The last case is a sole

@@ -351,7 +351,7 @@ def test_file_does_not_revoke_what_a_command_added(run, db, tmp_path, credential
     assert (code, db.get("gateway/consumers/ada")) == (1, before)
     assert f"nothing was written: the files lack {credential}" in err
 
-    # Both pieces of advice work.
+    # Both advised fixes work.
     lacking, stored = file.read_bytes(), run("gateway", "get", "consumers/ada")[1]
     file.write_bytes(stored + b"# reviewed\n")
     assert run("gateway", "apply", "-f", str(file))[:2] == (0, b"consumers/ada changed\n")
