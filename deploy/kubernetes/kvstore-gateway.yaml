@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 5583bebb75b75beb
+# Rendered by `make manifests` from deploy/helm, 0c1908550ae132f1
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

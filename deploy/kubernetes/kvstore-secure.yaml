@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 498239d766863987
+# Rendered by `make manifests` from deploy/helm, a8c27c6033e9078d
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 880e28f96e462639
+# Rendered by `make manifests` from deploy/helm, fcffa92c453161c8
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
